@@ -13,13 +13,14 @@ const (
 	keptKey       = attribute.Key("nearcache.kept")
 )
 
-// Compute is a running computation of a derived value; [Compute.End] it.
+// Compute records one computation of a derived value. Call [Compute.End] when the computation ends.
 type Compute struct {
 	operation
 	unkept metric.Int64Counter
 }
 
-// StartCompute begins the span "compute {cache}" and the computation's duration. Pass the returned context to its reads.
+// StartCompute starts the span "compute {cache}", and starts to time the computation. Pass the returned context to the
+// computation's reads.
 func (t *Telemetry) StartCompute(ctx context.Context, cache string) (context.Context, Compute) {
 	s := t.computes.get(cache, func(cache string) *series {
 		return t.cacheSeries(cache).traced("compute "+cache, trace.SpanKindInternal)
@@ -28,7 +29,8 @@ func (t *Telemetry) StartCompute(ctx context.Context, cache string) (context.Con
 	return c.ctx, c
 }
 
-// End records the number of inputs, whether L1 keeps the result, and the outcome. For an absent value, pass a nil error.
+// End records the number of inputs, whether L1 caches the result, and the outcome. For a not-found result, pass a nil
+// error.
 func (c Compute) End(inputs int, kept bool, err error) {
 	c.set(inputCountKey.Int(inputs), keptKey.Bool(kept))
 	if !kept && err == nil {

@@ -1,26 +1,27 @@
-// Package telemetry shows a nearcache client to OpenTelemetry: its metrics, its spans, and the context that travels with its
-// messages. The other packages call it. A program that uses the library only hands its providers over, or sets the global ones.
-// docs/observability.md says what a good value of each metric is.
+// Package telemetry reports a nearcache client's metrics and spans to OpenTelemetry, and propagates the trace context
+// in bus messages. The library's other packages call it. A program only passes its providers in the client's options,
+// or sets the global providers. docs/observability.md says what a good value of each metric is.
 //
 // # Guarantees
 //
-//   - It uses the OpenTelemetry API only. Without an SDK nothing is recorded, no goroutine runs and nothing is kept. A program may
-//     install an SDK after the client was opened, with otel.SetTracerProvider, otel.SetMeterProvider or
-//     otel.SetTextMapPropagator. It gets everything from then on, because the global providers delegate.
-//   - A plain hit within the bound never comes here.
-//     The client counts hits in its own atomics, and the callback that [Telemetry.Observe]
-//     registers reads them once a collection.
-//   - Every series of metrics carries nearcache.name, which no two open clients of a process share ([New] sees to that), and
-//     every series that belongs to one cache carries nearcache.cache too. So clients and caches never add up into one line.
-//   - No key, no value and no text of an error is recorded: an error is reported by its class (error.type). Keys appear only
-//     where a caller asks for them with [Get.SetKey].
+//   - The package uses only the OpenTelemetry API. Without an SDK it records nothing, runs no goroutine and retains
+//     nothing. A program may install an SDK after the client was opened, with otel.SetTracerProvider,
+//     otel.SetMeterProvider or otel.SetTextMapPropagator. The SDK gets everything from then on, because the global
+//     providers delegate.
+//   - An ordinary L1 hit never calls this package. The client counts hits in its own atomics, and the callback of
+//     [Telemetry.Observe] reads them at each collection.
+//   - Every metric series has nearcache.name, which [New] makes unique among the open clients of a process. A series of
+//     one cache also has nearcache.cache. So the figures of different clients or caches are never added up.
+//   - No key, value or error text is recorded: an error is reported by its class (error.type). Keys appear only where a
+//     caller asks for them with [Get.SetKey].
 //   - All text is UTF-8, as OTLP requires. Any other byte of a key, a topic or a name is recorded as \xNN.
 //   - Every method may be called from any goroutine. None blocks, and none fails: the SDK drops what cannot be recorded.
 //
 // # Metrics
 //
-// The instruments marked with an asterisk are observable: their values come from [Telemetry.Observe]. All durations are in
-// seconds. The attributes listed are those besides nearcache.name; a name in parentheses is present on failure only.
+// The instruments marked with an asterisk are observable: their values come from [Telemetry.Observe]. All durations are
+// in seconds. Every series also has the attribute nearcache.name. An attribute in parentheses is present only on
+// failure.
 //
 //	nearcache.requests*                  counter {request}        nearcache.cache, nearcache.tier=local|remote|source,
 //	                                                              nearcache.result=hit|miss|stale|negative|bypass|error
@@ -76,21 +77,21 @@
 //
 // # Spans
 //
-//	get {cache}       INTERNAL  a read that L1 did not answer; (nearcache.key.count) of several keys
-//	wait {cache}      INTERNAL  in it: the wait for what another reader of the process or another node fetches or loads
-//	                            (nearcache.scope), with a link to that one's span
-//	load {cache}      INTERNAL  in it: a call of the loader
+//	get {cache}       INTERNAL  a read that L1 did not answer; a batch has nearcache.key.count
+//	wait {cache}      INTERNAL  child of get: the wait for another reader's fetch or load, in this process or on another
+//	                            node (nearcache.scope), with a link to that reader's span
+//	load {cache}      INTERNAL  child of get: a call of the loader
 //	fence             INTERNAL  a wait for a fence
 //	scan {mirror}     INTERNAL  a mirror reads all its keys
 //	update {mirror}   INTERNAL  a mirror reads the keys that have changed
-//	compute {cache}   INTERNAL  the computation of a derived value, in its get
+//	compute {cache}   INTERNAL  the computation of a derived value; child of its get
 //	{operation}       CLIENT    a Redis command or pipeline, named by db.operation.name
 //	publish {topic}   PRODUCER  a message sent to the bus, until the broker accepts it or the bus gives up
 //	process {topic}   CONSUMER  a message handled: a new trace with a link to its publisher, or a child of it
 //	                            ([Options.ProcessAsChild])
 //
-// Commands, loads, waits and fences start no trace: they have a span only under another one. A get that was answered
-// beyond the bound has nearcache.stale and nearcache.stale.age.
+// Commands, loads, waits and fences start no trace: they have a span only under a parent span. A get whose answer
+// exceeded the staleness bound has nearcache.stale and nearcache.stale.age.
 //
 // A failed span has the status Error, with the error's class as its description and in error.type; a span that succeeded keeps
 // the status Unset. Names and meanings of db.*, messaging.*, server.* and error.type are those of OpenTelemetry's semantic

@@ -16,7 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
-// classify names the class of an error; the zero failure is success.
+// classify returns the error.type to record for err. For nil it returns the zero failure, which means success.
 func classify(err error) failure {
 	if err == nil {
 		return failure{}
@@ -24,8 +24,8 @@ func classify(err error) failure {
 	return failure{kind: errorType(err)}
 }
 
-// classifyRedis is [classify] for the outcome of a command. A nil reply is a success. The class of an error that the server sent is the
-// code that it begins with.
+// classifyRedis is [classify] for the result of a Redis command. A nil reply (a missing key) is a success. An error
+// reply is classified by its leading code, such as OOM or NOPERM.
 func classifyRedis(err error) failure {
 	if err == nil {
 		return failure{}
@@ -36,21 +36,22 @@ func classifyRedis(err error) failure {
 		}
 		code := statusCode(reply.Error())
 		if !strings.Contains(err.Error(), code) {
-			code = "ERR" // the word was redacted
+			code = "ERR" // the first word was redacted from err as a secret, so do not record it
 		}
 		return failure{kind: code, status: code}
 	}
 	return classify(err)
 }
 
-// redisError is what rueidis's error replies have in common with those of any client that can tell a nil reply.
+// redisError matches the error replies of rueidis, and of any client whose errors have an IsNil method.
 type redisError interface {
 	error
 	IsNil() bool
 }
 
-// statusCode returns the upper-case word that an error reply begins with. Clients strip the generic one, ERR. ERR also stands for a word
-// that is too long to be a code, since scripts may answer anything.
+// statusCode returns the upper-case code that an error reply begins with, such as WRONGTYPE. It returns "ERR" if there
+// is none, because clients strip that generic code. An overlong word also becomes "ERR", because a script can reply
+// with any text.
 func statusCode(message string) string {
 	const longest = 32
 	code, _, _ := strings.Cut(message, " ")
@@ -62,14 +63,14 @@ func statusCode(message string) string {
 
 func notOfCode(r rune) bool { return (r < 'A' || r > 'Z') && r != '_' }
 
-// errorType returns error.type: "timeout" or "canceled" if the operation ran out of time or was given up, "eof" if the other side closed
-// the connection, and otherwise what the conventions' own [semconv.ErrorType] says.
+// errorType returns the attribute error.type: "timeout", "canceled", or "eof" if the peer closed the connection. For
+// other errors it returns the Go type, as [semconv.ErrorType] does.
 //
-// That function takes all errors without a type of their own for one type, named after the function that made them. Here the first error
-// that such an error wraps, and that has a type, counts. If there is none, the answer is [semconv.ErrorTypeOther].
+// Types such as that of errors.New or errors.Join say nothing about the failure. For those, errorType returns the type
+// of the first wrapped error that has a meaningful one, or else [semconv.ErrorTypeOther].
 func errorType(err error) string {
 	if unsent, ok := secret.AsType[*conn.DialError](err); ok {
-		err = unsent.Cause // why there is no connection
+		err = unsent.Cause // classify why the dial failed, not the wrapper
 	}
 	if errors.Is(err, context.Canceled) {
 		return "canceled"
@@ -80,7 +81,7 @@ func errorType(err error) string {
 	if netErr, ok := secret.AsType[net.Error](err); ok && netErr.Timeout() {
 		return "timeout"
 	}
-	// How a connection that the other side closed is told; both would be of no type.
+	// The peer closed the connection. Both errors come from errors.New, so they would otherwise be reported as _OTHER.
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return "eof"
 	}
@@ -100,7 +101,8 @@ func errorType(err error) string {
 	return other
 }
 
-// typed returns the error in a chain that names its own type, or else the first one that fmt.Errorf has not made.
+// typed returns the error in err's chain that has an ErrorType method. Without one, it strips the wrappers of
+// fmt.Errorf, and returns the first other error.
 func typed(err error) error {
 	type selfNaming interface {
 		error
@@ -119,7 +121,8 @@ var wrapperType = reflect.TypeOf(fmt.Errorf("%w", errAny))
 
 var other = semconv.ErrorTypeOther.Value.AsString()
 
-// anonymousTypes are the types behind errors.New, errs.Sentinel, fmt.Errorf with several wrapped errors, and errors.Join.
+// anonymousTypes are the error types that say nothing about a failure: those of errors.New, errs.Sentinel, errors.Join,
+// and fmt.Errorf with several wrapped errors.
 var anonymousTypes = map[string]bool{
 	reflect.TypeOf(errors.New("")).String():                      true,
 	reflect.TypeOf(fmt.Errorf("%w %w", errAny, errAny)).String(): true,

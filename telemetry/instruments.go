@@ -11,7 +11,7 @@ import (
 	"go.opentelemetry.io/otel/semconv/v1.39.0/messagingconv"
 )
 
-// The library's own attributes.
+// The attribute keys that nearcache defines, besides those of OpenTelemetry's semantic conventions.
 const (
 	nameKey   = attribute.Key("nearcache.name")
 	cacheKey  = attribute.Key("nearcache.cache")
@@ -31,7 +31,8 @@ const (
 	staleAgeKey = attribute.Key("nearcache.stale.age")
 )
 
-// Bucket boundaries, in seconds. Those of database and messaging operations are the ones that the semantic conventions advise.
+// Histogram bucket boundaries, in seconds. The database and messaging boundaries are those that OpenTelemetry's
+// semantic conventions advise.
 var (
 	databaseBounds  = []float64{.001, .005, .01, .05, .1, .5, 1, 5, 10}
 	messagingBounds = []float64{.005, .01, .025, .05, .075, .1, .25, .5, .75, 1, 2.5, 5, 7.5, 10}
@@ -41,7 +42,7 @@ var (
 )
 
 type instruments struct {
-	observable []metric.Observable // what a callback may observe; the SDK drops observations of any other instrument
+	observable []metric.Observable // all observable instruments; RegisterCallback must list each one that is observed
 
 	requests      metric.Int64ObservableCounter
 	itemCount     metric.Int64ObservableUpDownCounter
@@ -192,7 +193,7 @@ func (i *instruments) create(meter metric.Meter) error {
 	return errors.Join(m.errs...)
 }
 
-// maker collects the errors of a row of instruments, so that the row reads as the table that it is.
+// A maker creates instruments and collects their errors, so that callers need no error check after each instrument.
 type maker struct {
 	meter      metric.Meter
 	observable []metric.Observable
@@ -237,7 +238,8 @@ func (m *maker) observableGauge(name, unit, description string) metric.Float64Ob
 	return g
 }
 
-// serverAttributes say where a server is; a port of zero (a Unix socket) is left out, as the conventions ask.
+// serverAttributes returns server.address and server.port. It omits port 0 (a Unix socket), as the semantic conventions
+// ask.
 func serverAttributes(server Server) []attribute.KeyValue {
 	attributes := []attribute.KeyValue{semconv.ServerAddress(server.Address)}
 	if server.Port != 0 {

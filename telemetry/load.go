@@ -11,7 +11,7 @@ import (
 	"go.opentelemetry.io/otel/trace/noop"
 )
 
-// Get is a read that L1 did not answer; [Get.End] it.
+// Get records one read that missed L1. Call [Get.End] when the read ends.
 type Get struct{ operation }
 
 // StartGet begins the span "get {cache}" of a read that L1 did not answer. Pass the returned context to
@@ -26,54 +26,55 @@ func (t *Telemetry) StartGet(ctx context.Context, cache string) (context.Context
 	return g.ctx, g
 }
 
-// SpanContext identifies the read's span, for the followers that will link to it.
+// SpanContext identifies the read's span. Readers that wait for this read's result link their spans to it.
 func (g Get) SpanContext() trace.SpanContext { return g.span.SpanContext() }
 
 // SetKey notes the key on the span, as nearcache.key. Call it only where the user asked for keys in traces.
 func (g Get) SetKey(key string) { g.set(keyKey.String(key)) }
 
-// SetKeyCount notes on the span of a read of several keys how many of them L1 did not answer, as nearcache.key.count.
+// SetKeyCount sets nearcache.key.count on the span of a batch read: the number of keys that missed L1.
 func (g Get) SetKeyCount(keys int) { g.set(keyCountKey.Int(keys)) }
 
-// SetStale notes on the span that an answer exceeded the bound: the option that allowed it as nearcache.stale, and the
-// answer's age in seconds as nearcache.stale.age.
+// SetStale records on the span that the answer exceeded the staleness bound. nearcache.stale is the option that allowed
+// the answer, and nearcache.stale.age is its age in seconds.
 func (g Get) SetStale(option string, age time.Duration) {
 	g.set(staleKey.String(option), staleAgeKey.Float64(age.Seconds()))
 }
 
-// End records the outcome. That there is no such item is not an error: pass nil.
+// End records the outcome. A not-found result is not an error: pass nil.
 func (g Get) End(err error) { g.end(err, classify) }
 
-// Load is a load under way; [Load.End] it.
+// Load records one call of a loader. Call [Load.End] when the loader returns.
 type Load struct{ operation }
 
-// StartLoad begins the span "load {cache}" and the load's duration. Pass the returned context to everything that the load does.
-// The load has a span only if ctx has one.
+// StartLoad starts the span "load {cache}", and starts to time the load. Pass the returned context to the loader. The
+// load has a span only if ctx has one.
 func (t *Telemetry) StartLoad(ctx context.Context, cache string) (context.Context, Load) {
 	s := t.loads.get(cache, t.loadSeries)
 	a := t.audience()
 	if !a.silent && !trace.SpanContextFromContext(ctx).IsValid() {
-		// The loader's instrumentation looks for a span. It must not reach the values of the request: see package reqctx.
+		// An instrumented loader looks up the span in ctx. The no-op span ends that lookup here. Otherwise it would
+		// reach the request's context, which a web framework may have reused: see package reqctx.
 		ctx, a.silent = trace.ContextWithSpan(ctx, noop.Span{}), true
 	}
 	l := Load{t.beginBefore(ctx, a, s, t.instruments.loadDuration, s.spanStart)}
 	return l.ctx, l
 }
 
-// End records the outcome. A source that has no such value is not an error: pass nil.
+// End records the outcome. A not-found result is not an error: pass nil.
 func (l Load) End(err error) { l.end(err, classify) }
 
-// Scope says how far away the read is that a follower waits for.
+// Scope says where the fetch or load runs that a reader waits for: in this process, or on another node.
 type Scope string
 
 const (
-	// ScopeProcess: another goroutine of this process reads.
+	// ScopeProcess means that another goroutine of this process fetches or loads the item.
 	ScopeProcess Scope = "process"
-	// ScopeFleet: another node of the fleet holds the lease.
+	// ScopeFleet means that another node holds the item's lease, and loads the item.
 	ScopeFleet Scope = "fleet"
 )
 
-// Follow is a wait for another's read or load; [Follow.End] it.
+// Follow records a reader's wait for another reader's fetch or load. Call [Follow.End] when the wait ends.
 type Follow struct{ operation }
 
 type followKey struct {
@@ -81,9 +82,9 @@ type followKey struct {
 	scope Scope
 }
 
-// StartFollow begins the span "wait {cache}" of a reader that waits for what another is fetching or loading instead of doing so itself. The
-// span has nearcache.scope, and links to the spans of those that it waits for, as far as they are known; a zero one is not linked to. The
-// wait has no duration in the metrics, because nearcache.load.duration tells how long the source takes.
+// StartFollow starts the span "wait {cache}", for a reader that waits for another reader's fetch or load of the same
+// item. The span has nearcache.scope, and links to leaders: the spans of the readers that do the work. Invalid leaders
+// are skipped. No metric records the wait, because nearcache.load.duration already measures the load.
 func (t *Telemetry) StartFollow(ctx context.Context, cache string, scope Scope, leaders ...trace.SpanContext) (context.Context, Follow) {
 	s := t.follows.get(followKey{cache, scope}, t.followSeries)
 	f := Follow{t.beginBefore(ctx, t.audienceWithin(ctx), s, nil, withLinks(s.spanStart, leaders))}
@@ -93,8 +94,8 @@ func (t *Telemetry) StartFollow(ctx context.Context, cache string, scope Scope, 
 // End records the outcome of the wait.
 func (f Follow) End(err error) { f.end(err, classify) }
 
-// TraceParent returns the span of ctx as the W3C's traceparent header, for readers on other nodes who wait for what is done under it. It is
-// empty if there is no span or nobody keeps it.
+// TraceParent returns the span of ctx as a W3C traceparent header. Readers on other nodes use it to link their wait to
+// this node's load. It is empty if ctx has no sampled span.
 func (t *Telemetry) TraceParent(ctx context.Context) string {
 	if !trace.SpanContextFromContext(ctx).IsSampled() {
 		return ""
@@ -111,7 +112,8 @@ func (t *Telemetry) LoadQueueWait(ctx context.Context, cache string, wait time.D
 	}
 }
 
-// Leader returns the span that another node's [Telemetry.TraceParent] told of, or the zero one if it told of none.
+// Leader parses the result of another node's [Telemetry.TraceParent]. It returns the zero SpanContext if the header is
+// empty or invalid.
 func Leader(traceParent string) trace.SpanContext {
 	if traceParent == "" {
 		return trace.SpanContext{}
@@ -136,7 +138,8 @@ func (t *Telemetry) followSeries(key followKey) *series {
 	return t.cacheSeries(key.cache).traced("wait "+key.cache, trace.SpanKindInternal, scopeKey.String(string(key.scope)))
 }
 
-// withLinks returns options with a link to each valid span. options are shared, and stay as they are.
+// withLinks returns options plus a link to each valid span. It does not modify options, which all operations of a
+// series share.
 func withLinks(options []trace.SpanStartOption, to []trace.SpanContext) []trace.SpanStartOption {
 	var links []trace.Link
 	for _, span := range to {

@@ -5,12 +5,13 @@ import (
 	"sync/atomic"
 )
 
-// memoLimit bounds a memo. Names of caches, topics, commands and classes of errors are few, but nothing stops a fleet from
-// moving through thousands of server addresses in a process's life.
+// memoLimit is the most entries that a memo holds. There are few cache names, topics, commands and error types, but a
+// long-lived process can see thousands of server addresses.
 const memoLimit = 1024
 
-// memo keeps what is built once per key and read on every measurement. Readers take no lock and allocate nothing. At the limit the memo
-// starts afresh, and values are built again. A large cluster does that continually, so adding an entry must not copy the others.
+// A memo caches a value that is built once for each key and read at every measurement, such as an attribute set. A
+// lookup takes no lock and allocates nothing. At memoLimit entries the memo is cleared, and values are built again.
+// With a large cluster that happens continually, so a copy-on-write map would be too slow.
 type memo[K comparable, V any] struct {
 	entries sync.Map // from K to V
 	added   atomic.Uint64

@@ -13,14 +13,14 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// Destination is where messages go: messaging.system and messaging.destination.name. Both become names of series, so a topic
-// must not be made from data.
+// Destination names a broker and a topic: messaging.system and messaging.destination.name. Each pair creates its own
+// metric series, so a topic must not contain unbounded data such as a user ID.
 type Destination struct {
 	System string // "redis", "kafka", "rabbitmq", …
 	Topic  string
 }
 
-// Publish is a send under way; [Publish.End] it.
+// Publish records one send to the bus. Call [Publish.End] when the send has succeeded or failed.
 type Publish struct {
 	operation
 	t        *Telemetry
@@ -42,9 +42,9 @@ func (p Publish) Inject(headers map[string]string) {
 	p.t.propagator.Inject(p.ctx, propagation.MapCarrier(headers))
 }
 
-// Headers returns a message's own headers together with those of [Publish.Inject], and leaves own unchanged. Trace headers must not
-// make a message fail. So Headers drops them until fits accepts the result: the longest first, and traceparent last. It counts each
-// in nearcache.bus.headers.dropped.
+// Headers returns a message's own headers plus the trace headers of [Publish.Inject]. It does not modify own. Trace
+// headers must not make a message too large to send. So Headers drops them until fits accepts the result: the longest
+// first, and traceparent last. It counts each dropped header in nearcache.bus.headers.dropped.
 func (p Publish) Headers(own map[string]string, fits func(headers map[string]string) bool) map[string]string {
 	if !trace.SpanContextFromContext(p.ctx).IsValid() && baggage.FromContext(p.ctx).Len() == 0 {
 		return own
@@ -73,7 +73,7 @@ func mostDispensable(headers map[string]string) string {
 	return slices.MaxFunc(slices.Sorted(maps.Keys(headers)), func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
-// Recording reports whether somebody records the span.
+// Recording reports whether the span is recording. If not, callers can skip computing its attributes.
 func (p Publish) Recording() bool { return p.span.IsRecording() }
 
 // SetServer notes the broker on the span, unless its address is empty.
@@ -92,14 +92,14 @@ func (p Publish) End(err error) {
 	p.end(err, classify)
 }
 
-// Process is a message being handled; [Process.End] it.
+// Process records the handling of one received message. Call [Process.End] when the handler returns.
 type Process struct {
 	operation
 	t *Telemetry
 }
 
-// StartProcess begins the span "process {topic}" of the handling of a message that came with headers, which may be nil. The
-// returned context carries the publisher's baggage.
+// StartProcess starts the span "process {topic}" for a received message. headers are the message's headers, and may be
+// nil. The returned context carries the publisher's baggage.
 func (t *Telemetry) StartProcess(
 	ctx context.Context, from Destination, headers map[string]string,
 ) (context.Context, Process) {
@@ -109,14 +109,14 @@ func (t *Telemetry) StartProcess(
 		ctx = t.propagator.Extract(ctx, propagation.MapCarrier(headers))
 		if publisher := trace.SpanContextFromContext(ctx); publisher.IsRemote() && !t.processAsChild {
 			options = withLinks(options, []trace.SpanContext{publisher})
-			a.silent = a.silent || !publisher.IsSampled() // a new root would be sampled anew on every node
+			a.silent = a.silent || !publisher.IsSampled() // or each node would sample an unsampled message anew
 		}
 	}
 	p := Process{operation: t.beginBefore(ctx, a, s, t.instruments.processDuration, options), t: t}
 	return p.ctx, p
 }
 
-// Recording reports whether somebody records the span.
+// Recording reports whether the span is recording. If not, callers can skip computing its attributes.
 func (p Process) Recording() bool { return p.span.IsRecording() }
 
 // SetMessage notes the message's ID and the size of its payload, in bytes, on the span.
@@ -133,7 +133,7 @@ func (o *operation) setMessage(id string, size int) {
 }
 
 func (t *Telemetry) publishSeries(to Destination) *series {
-	// The conventions have the type of the operation on this duration, and on no other metric.
+	// The semantic conventions put messaging.operation.type on the publish duration, but not on the message counters.
 	return newSeries(t.messageAttributes(to, "publish"), semconv.MessagingOperationTypeSend).traced("publish "+to.Topic, trace.SpanKindProducer)
 }
 

@@ -20,7 +20,7 @@ type MirrorSnapshot struct {
 	StaleReads, FailedReads  int64         // nearcache.mirror.reads by nearcache.result
 }
 
-// Mirror records for one mirror; [Mirror.Close] it.
+// Mirror records the metrics and spans of one mirror. Call [Mirror.Close] when the mirror closes.
 type Mirror struct {
 	telemetry    *Telemetry
 	scan, update *series

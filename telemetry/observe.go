@@ -15,20 +15,21 @@ import (
 // ErrClosed is returned by [Telemetry.Observe] after [Telemetry.Close].
 var ErrClosed = errs.Sentinel("telemetry: closed")
 
-// Snapshot is a client's state at one instant, in plain numbers. Counters count from the client's start and never go down.
+// Snapshot holds the values of a client's observable metrics at one instant. Counters count from the client's start and
+// never decrease.
 type Snapshot struct {
 	Caches []CacheSnapshot // one for each cache; their names differ
 	Links  []LinkSnapshot  // one for each tracked server
 
-	Refusals    []Refusal // what servers refuse now, each once
+	Refusals    []Refusal // the operations that Redis servers currently refuse, without duplicates
 	Undelivered Undelivered
 	Source      Source
 
-	// Store is L1: one store for all of the caches.
+	// Store is the state of L1, which all caches of the client share.
 	Store StoreSnapshot
 
 	MemoryUsage int64 // bytes
-	MemoryLimit int64 // bytes; zero: there is no L1, and neither these figures nor Store are reported
+	MemoryLimit int64 // bytes; 0 means no L1, and then the memory figures and Store are not reported
 	Flushes     Flushes
 }
 
@@ -49,13 +50,13 @@ type CacheSnapshot struct {
 	Shadow      Shadow
 }
 
-// Results counts requests to one tier by what they found there (nearcache.result).
+// Results counts the requests to one tier (L1, Redis or the loader) by nearcache.result.
 type Results struct {
-	Hit      int64 // a value that may be served
-	Miss     int64 // none
-	Stale    int64 // one past its time, served because the options allow it
-	Negative int64 // the knowledge that the source has none
-	Bypass   int64 // the tier was not asked
+	Hit      int64 // the tier had a usable value
+	Miss     int64 // the tier had no usable value
+	Stale    int64 // an outdated value was served, because an option allows that
+	Negative int64 // the tier had a not-found result
+	Bypass   int64 // the read skipped the tier
 	Error    int64 // the tier failed
 }
 
@@ -69,42 +70,42 @@ type StoreSnapshot struct {
 
 // Evictions counts entries by why they left L1, or never entered it (nearcache.reason).
 type Evictions struct {
-	Capacity int64 // to make room
+	Capacity int64 // evicted to stay within MaxBytes
 	Expired  int64
-	Rejected int64 // refused on arrival by the admission policy
+	Rejected int64 // never stored, because L1's admission policy preferred the existing entries
 }
 
 // Invalidations counts invalidations of single keys by where they came from (nearcache.source).
 type Invalidations struct {
-	Tracking  Effects // pushed by the server
+	Tracking  Effects // sent by Redis on the tracking connection
 	Broadcast Effects // a message on the bus
 	Local     Effects // this node's own writes
 }
 
-// Effects counts invalidations by what they met (nearcache.effect).
+// Effects counts invalidations by whether L1 held the key (nearcache.effect).
 type Effects struct {
-	Evicted int64 // an entry
-	Absent  int64 // nothing
+	Evicted int64 // L1 held the key, and removed it
+	Absent  int64 // L1 did not hold the key
 }
 
-// FillsRejected counts fetched values that were not stored (nearcache.reason).
+// FillsRejected counts the values that were fetched but not stored in L1, by nearcache.reason.
 type FillsRejected struct {
-	Invalidated int64 // the key was invalidated while the value was on its way
-	Epoch       int64 // the link was lost, or everything was flushed, meanwhile
-	Capacity    int64 // the store could not take it
+	Invalidated int64 // the key was invalidated during the fetch
+	Epoch       int64 // the tracking connection was lost, or L1 was cleared, during the fetch
+	Capacity    int64 // L1 had no room for the value
 }
 
-// Flushes counts the times that everything was dropped (nearcache.reason).
+// Flushes counts how often L1 was cleared, by nearcache.reason.
 type Flushes struct {
-	Reconnect int64 // a link was lost or came back
-	Overflow  int64 // more invalidations than the node could take
-	FlushAll  int64 // the server was flushed
-	Topology  int64 // slots or roles moved
-	Manual    int64 // the program asked for it
+	Reconnect int64 // a tracking connection was lost or established again
+	Overflow  int64 // one invalidation message named too many keys
+	FlushAll  int64 // Redis ran FLUSHALL or FLUSHDB
+	Topology  int64 // cluster slots moved, or a primary changed
+	Manual    int64 // the program cleared L1
 	Gap       int64 // messages of the bus were lost, or not understood
 }
 
-// Coalesced counts requests that waited for another's load (nearcache.scope).
+// Coalesced counts the requests that waited for another request's load instead of loading, by nearcache.scope.
 type Coalesced struct {
 	Process int64
 	Fleet   int64
@@ -112,61 +113,62 @@ type Coalesced struct {
 
 // Verification counts sampled answers of L1 by what a comparison with Redis found (nearcache.result).
 type Verification struct {
-	Enabled    bool  // answers are sampled; otherwise nothing of it is reported
-	Coherent   int64 // what Redis held too
-	Wrong      int64 // what should have been invalidated
-	Unresolved int64 // it left L1 before it could be compared, or there was nothing to compare with
-	Skipped    int64 // more than may be compared
+	Enabled    bool  // sampling is on; if false, the counts are not reported
+	Coherent   int64 // L1 agreed with Redis
+	Wrong      int64 // L1 served a value that should have been invalidated
+	Unresolved int64 // not compared: the entry had left L1, or Redis did not answer
+	Skipped    int64 // not compared, because of Verify.MaxPerSecond
 }
 
-// Shadow counts sampled answers of L1 by what a comparison with the source found (nearcache.result).
+// Shadow counts sampled answers of L1 by the result of comparing them with a new call of the loader (nearcache.result).
 type Shadow struct {
-	Enabled    bool  // answers are sampled; otherwise nothing of it is reported
-	Same       int64 // what the source says too
-	Different  int64 // something else: a writer has told nobody
+	Enabled    bool  // sampling is on; if false, the counts are not reported
+	Same       int64 // L1 agreed with the loader
+	Different  int64 // the loader returned another value, as after a database write without an invalidation
 	Unresolved int64
 	Skipped    int64
 }
 
-// Refusal is something that a server has been asked for and does not do (nearcache.refusals).
+// Refusal is a kind of operation that a Redis server currently refuses, such as writes when it is out of memory
+// (nearcache.refusals).
 type Refusal struct {
 	Server    Server
 	Reason    string // nearcache.reason
 	Operation string // nearcache.operation: read, write or connect
 }
 
-// Undelivered are the invalidations that Redis has not taken.
+// Undelivered describes the pending invalidations: those that Redis has not accepted yet, and that the client retries.
 type Undelivered struct {
 	Waiting int64         // nearcache.undelivered.count
-	Age     time.Duration // nearcache.undelivered.age: of the oldest that waits; 0 if none does
+	Age     time.Duration // nearcache.undelivered.age: of the oldest pending invalidation, or 0
 	Lost    int64         // nearcache.undelivered.lost
 }
 
-// Source is the state of the relays that deliver a database's changes.
+// Source is the state of the relays, which turn a database's changes into invalidations (see package source).
 type Source struct {
-	Relays    int64         // running now; zero: nothing else is reported
-	Age       time.Duration // nearcache.source.age: of the oldest undelivered change; 0 if there is none
+	Relays    int64         // the number of running relays; if 0, the other fields are not reported
+	Age       time.Duration // nearcache.source.age: of the oldest change that no relay has delivered, or 0
 	Failures  int64         // nearcache.source.failures
 	Unclaimed int64         // nearcache.source.unclaimed
 	Problems  int64         // nearcache.source.problems
 }
 
-// LinkSnapshot is the state of one tracking link.
+// LinkSnapshot is the state of one tracking connection, or of the subscription to a bus.
 type LinkSnapshot struct {
 	Server     Server
-	Replica    bool   // nearcache.role is replica: it is read in its primary's place; else it is primary
-	Bus        bool   // nearcache.role is bus: the link is the subscription to a bus, and Staleness is how long that has been down
-	Mode       string // what keeps L1 coherent: one of tracking, broadcast, ttl, off; empty: not reported
+	Replica    bool   // the node tracks a replica instead of its primary (nearcache.role)
+	Bus        bool   // this is a bus subscription (nearcache.role); Staleness is how long it has been down
+	Mode       string // how L1 stays coherent: tracking, broadcast, ttl or off; not reported if empty
 	Reconnects int64
-	Staleness  time.Duration // age of the link's as-of; negative: it was never live, and the figure is not reported
+	Staleness  time.Duration // time since L1 was last known to be current; negative (not reported) if it never was
 }
 
-// Observe has read called once in every collection, to fill a snapshot. The snapshot is empty, and its slices have room from earlier ones:
-// append to them. read runs on a goroutine of the SDK, never twice at a time. It must not block, nor call Observe, the returned function or
-// [Telemetry.Close].
+// Observe registers read, which fills a snapshot at each metric collection. The snapshot is empty, but its slices keep
+// their capacity from earlier calls, so append to them. read runs on a goroutine of the SDK, and never concurrently
+// with itself. It must not block, and must not call Observe, unregister or [Telemetry.Close].
 //
-// The returned function ends that, and waits for a call that is running. It may be called again. [Telemetry.Close] does the same for all
-// callbacks that are left. Several callbacks may be registered if each reports series that no other does.
+// unregister removes the callback, and waits for a running call of read. It is idempotent. [Telemetry.Close]
+// unregisters all remaining callbacks. Several callbacks may be registered if they report different series.
 func (t *Telemetry) Observe(read func(*Snapshot)) (unregister func() error, err error) {
 	o := &observer{telemetry: t, read: read, series: make(map[labels][]metric.ObserveOption)}
 	o.registration, err = t.meter.RegisterCallback(o.collect, t.instruments.observable...)
@@ -192,12 +194,12 @@ func (t *Telemetry) Observe(read func(*Snapshot)) (unregister func() error, err 
 	}, nil
 }
 
-// observer is one registered callback.
+// An observer is one callback that Observe has registered with the OpenTelemetry SDK.
 type observer struct {
 	telemetry    *Telemetry
 	registration metric.Registration
 
-	mu       sync.Mutex // several readers of one provider may collect at the same time
+	mu       sync.Mutex // several metric readers (exporters) may collect at the same time
 	read     func(*Snapshot)
 	snapshot Snapshot
 	series   map[labels][]metric.ObserveOption
@@ -211,7 +213,9 @@ func (o *observer) stop() error {
 	if stopped {
 		return nil
 	}
-	// Not under the lock: a collection may hold the SDK's own lock while its callback waits for this one.
+	// Unregister must run without o.mu, or this would deadlock:
+	//  1. A collection takes the SDK's lock, and calls collect, which waits for o.mu.
+	//  2. stop holds o.mu, and Unregister waits for the SDK's lock.
 	return o.registration.Unregister()
 }
 

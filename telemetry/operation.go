@@ -14,29 +14,29 @@ import (
 	"go.opentelemetry.io/otel/trace/noop"
 )
 
-// series is what all operations of one kind share: the options of their spans and measurements, built once, because building
-// them costs several allocations and more time than recording does.
+// A series holds the span and measurement options that all operations of one kind share, such as the loads of one
+// cache. They are built once, because building them costs several allocations and more time than recording does.
 type series struct {
 	spanName   string
 	spanStart  []trace.SpanStartOption
-	attributes []attribute.KeyValue // of the measurements
-	timed      []attribute.KeyValue // of the durations besides
+	attributes []attribute.KeyValue // on every measurement
+	timed      []attribute.KeyValue // on duration histograms only
 	success    outcome
 	failures   memo[failure, outcome]
 }
 
-// outcome holds the options of a measurement, for histograms and for counters.
+// An outcome holds the prebuilt measurement options for one result of an operation: success, or one error type.
 type outcome struct {
 	record []metric.RecordOption
 	add    []metric.AddOption
 }
 
-// newSeries takes the attributes that measurements carry, and those that only durations carry.
+// newSeries builds a series. attributes go on every measurement, and timed only on duration histograms.
 func newSeries(attributes []attribute.KeyValue, timed ...attribute.KeyValue) *series {
 	return &series{attributes: attributes, timed: timed, success: newOutcome(attributes, timed)}
 }
 
-// traced gives the operation a span, with the attributes of its measurements and further ones.
+// traced sets the name and kind of the series' spans. The spans get the attributes of the measurements, plus more.
 func (s *series) traced(name string, kind trace.SpanKind, more ...attribute.KeyValue) *series {
 	s.spanName = validText(name)
 	s.spanStart = []trace.SpanStartOption{trace.WithSpanKind(kind), trace.WithAttributes(validAttributes(s.attributes, s.timed, more)...)}
@@ -63,13 +63,14 @@ func (s *series) outcome(f failure) outcome {
 	})
 }
 
-// operation is one span and one duration in the making.
+// An operation is a running read, load, command or message. It holds the span and the start time until end records
+// them.
 type operation struct {
-	ctx       context.Context // with the span: what is measured with it can be traced back to it by an exemplar
+	ctx       context.Context // carries the span, so that exemplars link the measurements to it
 	span      trace.Span
 	series    *series
-	histogram metric.Float64Histogram // nil: the operation has no duration of its own
-	start     time.Time               // zero: nobody reads the histogram
+	histogram metric.Float64Histogram // records the duration; nil if the operation is not timed
+	start     time.Time               // zero if the histogram is nil or disabled
 }
 
 func (t *Telemetry) begin(
@@ -78,10 +79,10 @@ func (t *Telemetry) begin(
 	return t.beginBefore(ctx, t.audience(), s, histogram, options)
 }
 
-// audience is who may see the span of an operation that begins.
+// An audience says whether a new operation needs a span, and under which global TracerProvider that was decided.
 type audience struct {
 	provider trace.TracerProvider
-	silent   bool // nobody
+	silent   bool // start no span, because nothing would record it
 }
 
 func (t *Telemetry) audience() audience {
@@ -89,8 +90,9 @@ func (t *Telemetry) audience() audience {
 	return audience{provider, t.silence.holds(provider)}
 }
 
-// audienceWithin is audience for a step of a request, such as a command. A step starts no trace of its own, because
-// shared and background work would then escape the sampling of the requests that cause it.
+// audienceWithin is audience for a step of a request, such as a Redis command. A step gets a span only if ctx has one.
+// Otherwise shared and background work would start its own traces, and escape the sampling of the requests that cause
+// it.
 func (t *Telemetry) audienceWithin(ctx context.Context) audience {
 	a := t.audience()
 	a.silent = a.silent || !trace.SpanContextFromContext(ctx).IsValid()
@@ -102,7 +104,9 @@ func (t *Telemetry) Sampled(ctx context.Context) bool {
 	return !t.audience().silent && trace.SpanContextFromContext(ctx).IsSampled()
 }
 
-// beginBefore is begin for the most frequent operations, which do not even look for their series if nobody is there.
+// beginBefore starts an operation: its span, unless a.silent is set, and its timer, if the histogram is enabled. Unlike
+// begin, it takes the audience from the caller. So hot paths can check the audience first, and skip the lookup of the
+// series.
 func (t *Telemetry) beginBefore(
 	ctx context.Context, a audience, s *series, histogram metric.Float64Histogram, options []trace.SpanStartOption,
 ) operation {
@@ -110,7 +114,7 @@ func (t *Telemetry) beginBefore(
 	if !a.silent {
 		o.ctx, o.span = t.tracer.Start(ctx, s.spanName, options...)
 		declined := !o.span.SpanContext().IsValid() && (t.hasProvider || !isPlaceholder(a.provider))
-		if !declined { // a provider that declines one span may want the next
+		if !declined { // a real provider may skip one span and record the next, so that proves nothing
 			t.silence.learn(a.provider, o.span)
 		}
 	}
@@ -120,14 +124,15 @@ func (t *Telemetry) beginBefore(
 	return o
 }
 
-// set adds attributes to the span, if somebody records it.
+// set adds attributes to the span, if the span is recording.
 func (o *operation) set(attributes ...attribute.KeyValue) {
 	if o.span.IsRecording() {
 		o.span.SetAttributes(validAttributes(attributes)...)
 	}
 }
 
-// end records the outcome. The error is classified only if somebody gets to see it.
+// end records the duration and the error, and ends the span. It classifies the error only if a metric or the span needs
+// that.
 func (o *operation) end(err error, classify func(error) failure) {
 	timed, recording := !o.start.IsZero(), o.span.IsRecording()
 	if timed || recording {
@@ -150,7 +155,7 @@ func (o *operation) count(counter metric.Int64Counter, messages int64, err error
 	}
 }
 
-// failure is the class of an error: all that is recorded of it, since its text may hold keys.
+// A failure is the class of an error. Only the class is recorded, because an error's text may contain keys.
 type failure struct {
 	kind   string // error.type
 	status string // db.response.status_code, if a server sent the error

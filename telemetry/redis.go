@@ -10,13 +10,14 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// Server is where a server listens.
+// Server is the network address of a Redis server or a broker: server.address and server.port.
 type Server struct {
 	Address string // host name, IP address or path of a Unix socket
 	Port    int    // zero: none, as for a Unix socket
 }
 
-// ParseServer splits "host:port". What has no valid port (a Unix socket's path) becomes the Address as it is.
+// ParseServer splits "host:port". An address without a valid port, such as a Unix socket's path, becomes Address
+// unchanged.
 func ParseServer(address string) Server {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -29,7 +30,7 @@ func ParseServer(address string) Server {
 	return Server{Address: host, Port: int(number)}
 }
 
-// Redis is a command or pipeline under way; [Redis.End] it.
+// Redis records one command or pipeline. Call [Redis.End] when the reply has arrived.
 type Redis struct{ operation }
 
 type commandKey struct {
@@ -40,9 +41,10 @@ type commandKey struct {
 // StartRedis begins the span and the duration of a command or pipeline that is about to be sent to server.
 // The command has a span only if ctx has one.
 //
-// The operation is db.operation.name and the span's name: the command ("GET", "MGET"), "PIPELINE" for a pipeline of different commands, or
-// "PIPELINE GET" for one of the same. It must come from the code, never from data. batch is the number of commands of a pipeline. It is
-// recorded from two on, as the conventions ask. So a single command passes one; MGET does too, whatever its keys.
+// operation becomes db.operation.name and the span's name. It is the command ("GET", "MGET"), "PIPELINE" for a pipeline
+// of different commands, or "PIPELINE GET" for a pipeline of one kind. It must come from the code, never from data.
+// batch is the number of commands in the pipeline, and is recorded only if it exceeds 1, as the semantic conventions
+// ask. Pass 1 for a single command, also for an MGET of many keys.
 func (t *Telemetry) StartRedis(ctx context.Context, operation string, server Server, batch int) (context.Context, Redis) {
 	a := t.audienceWithin(ctx)
 	if a.silent && !t.instruments.operationDuration.Enabled(ctx) {
@@ -56,8 +58,9 @@ func (t *Telemetry) StartRedis(ctx context.Context, operation string, server Ser
 	return r.ctx, r
 }
 
-// StartSharedRedis begins the span of a reader whose commands, batch of them, travel in a pipeline with those of others. The pipeline is an
-// operation of its own, and has the duration. A reader whose context carries no sampled span gets none.
+// StartSharedRedis starts a span for one reader whose commands share a pipeline with other readers' commands. batch is
+// the number of this reader's commands. It records no duration, because StartRedis times the whole pipeline. If ctx has
+// no sampled span, it does nothing.
 func (t *Telemetry) StartSharedRedis(ctx context.Context, operation string, server Server, batch int) Redis {
 	if !trace.SpanContextFromContext(ctx).IsSampled() {
 		return Redis{}
@@ -68,7 +71,7 @@ func (t *Telemetry) StartSharedRedis(ctx context.Context, operation string, serv
 	return r
 }
 
-// End records the outcome. A nil reply is no error; an error that the server sent is reported by the code that it begins with.
+// End records the outcome. A nil reply is not an error. An error reply is reported by its leading code, such as OOM.
 func (r Redis) End(err error) {
 	if r.span != nil {
 		r.end(err, classifyRedis)

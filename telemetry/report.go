@@ -5,7 +5,7 @@ import (
 	"go.opentelemetry.io/otel/metric"
 )
 
-// report turns a snapshot into observations.
+// report passes each value of a snapshot to the SDK, as an observation of its instrument.
 func (o *observer) report(to metric.Observer, s *Snapshot) {
 	r := reporter{o, &o.telemetry.instruments, to}
 	for n := range s.Caches {
@@ -37,7 +37,8 @@ func (o *observer) report(to metric.Observer, s *Snapshot) {
 	}
 }
 
-// A reporter observes one snapshot. Zeroes are reported too: a rate over a series that first appears at its first event would miss that event.
+// A reporter reports the metrics of one snapshot. It reports zeroes too: if a counter first appeared at its first
+// event, a rate query would miss that event.
 type reporter struct {
 	*observer
 	*instruments
@@ -74,7 +75,8 @@ func (r *reporter) cache(c *CacheSnapshot) {
 	}
 }
 
-// tier reports errors only from the first one on, because this metric is the first to reach the SDK's limit of series.
+// tier reports nearcache.requests for one tier of a cache. It omits the series for errors until an error has occurred,
+// because this metric is the first to reach the SDK's cardinality limit.
 func (r *reporter) tier(name string, found *Results, cache attribute.KeyValue) {
 	results := []part{
 		{"hit", found.Hit}, {"miss", found.Miss}, {"stale", found.Stale},
@@ -127,13 +129,13 @@ func (r *reporter) link(l *LinkSnapshot) {
 	r.split(r.mode, modeKey, modes, link...)
 }
 
-// A part is one value of an attribute, and the count that has it.
+// A part is one value of an attribute with its count, such as reason "expired" with the number of expired entries.
 type part struct {
 	value string
 	count int64
 }
 
-// split reports a count in parts, which differ in one attribute.
+// split reports one series for each part. The series share attributes, and differ in the attribute by.
 func (r *reporter) split(instrument metric.Int64Observable, by attribute.Key, parts []part, attributes ...attribute.KeyValue) {
 	var series labels
 	last := copy(series[:], attributes)
@@ -151,13 +153,16 @@ func (r *reporter) gauge(instrument metric.Float64Observable, value float64, att
 	r.to.ObserveFloat64(instrument, value, r.with(attributes)...)
 }
 
-// labels are the attributes of a series besides the client's name. The longest have a server's address and port, and two more.
+// labels is the map key for a series: its attributes, except for the client's name. The longest list has four: a
+// server's address and port, and two more.
 type labels [4]attribute.KeyValue
 
-// maxSeries bounds what an observer remembers: a fleet may move through thousands of server addresses.
+// maxSeries limits the attribute sets that an observer caches. A long-lived process can see thousands of server
+// addresses.
 const maxSeries = 1 << 14
 
-// with returns the options of an observation. They are built once for each series.
+// with returns the options that attach the attributes and the client's name to an observation. It caches them, so that
+// a collection need not build them again.
 func (o *observer) with(attributes []attribute.KeyValue) []metric.ObserveOption {
 	var key labels
 	copy(key[:], attributes)

@@ -8,25 +8,28 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// silence is the knowledge that nobody makes spans: the program has no SDK. Without that knowledge a span costs three allocations and half
-// a microsecond for nothing, which is a tenth of a read that many others accompany.
+// silence remembers that the program has no tracing SDK, so that operations can skip starting spans. Even a no-op span
+// costs three allocations and half a microsecond, which is a tenth of a miss that shares its round trip with many
+// others.
 //
-// The silence ends with the first span after the program has set another global provider. Besides, one operation in retrySilence finds out
-// whether something else has begun to make spans, as an agent that attaches to the process does.
+// Spans are started again once the program sets another global TracerProvider. Also, one operation in retrySilence
+// starts a span anyway. That detects tracing that begins without a new provider, such as an agent that attaches to the
+// process.
 type silence struct {
-	under atomic.Pointer[trace.TracerProvider] // the global provider with which it was observed; nil: it does not hold
+	under atomic.Pointer[trace.TracerProvider] // the global provider when no SDK was found; nil if spans are needed
 }
 
 const retrySilence = 64
 
-// holds reports whether the operation that begins, under the global provider of now, needs no span.
+// holds reports whether a new operation can skip its span, because no SDK was found under the current global provider.
 func (s *silence) holds(provider trace.TracerProvider) bool {
 	under := s.under.Load()
 	return under != nil && *under == provider && rand.Uint32N(retrySilence) != 0
 }
 
-// learn takes note of a span that was started, and of the global provider from before that. Every SDK gives its spans an identity, also
-// those that are not sampled. So a span without an identity, and without a parent to inherit one from, comes from no SDK.
+// learn infers from a newly started span whether an SDK is installed. provider is the global provider from before the
+// span started. Every SDK gives its spans valid IDs, even unsampled spans. So a span without valid IDs means that there
+// is no SDK.
 func (s *silence) learn(provider trace.TracerProvider, span trace.Span) {
 	switch silent, under := !span.SpanContext().IsValid(), s.under.Load(); {
 	case !silent && under != nil:
@@ -36,8 +39,8 @@ func (s *silence) learn(provider trace.TracerProvider, span trace.Span) {
 	}
 }
 
-// isPlaceholder reports whether a provider comes from the OpenTelemetry API, which has only no-ops and the default
-// global provider. The API does not export the type of the latter.
+// isPlaceholder reports whether a provider comes from the OpenTelemetry API instead of an SDK: a no-op provider, or the
+// default global provider. It checks the package path, because the API does not export the default provider's type.
 func isPlaceholder(provider trace.TracerProvider) bool {
 	kind := reflect.TypeOf(provider)
 	if kind.Kind() == reflect.Pointer {

@@ -14,8 +14,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// schemaURL names the conventions that the telemetry follows. This package takes the names from semconv 1.39.0, which
-// has the same ones and comes with older releases of OpenTelemetry.
+// schemaURL names the version of the semantic conventions that the telemetry follows. The code imports semconv 1.39.0,
+// which has the same names and is available in older releases of OpenTelemetry.
 const schemaURL = "https://opentelemetry.io/schemas/1.43.0"
 
 const (
@@ -48,17 +48,19 @@ type Options struct {
 	// Namespace is the db.namespace of Redis commands: the number of the database, such as "0". Default: they carry none.
 	Namespace string
 
-	// ProcessAsChild makes the span that handles a message a child of the span that published it. Default false: handling is a trace of its
-	// own, with a link. One publish reaches every node, and as children all of them would grow the publisher's trace.
+	// ProcessAsChild makes the span that handles a message a child of the span that published it. Default false: each
+	// handler starts its own trace, with a link to the publisher. A message reaches every node, so child spans would
+	// make the publisher's trace as large as the fleet.
 	ProcessAsChild bool
 }
 
-// Telemetry records for one client. Make it with [New] and [Telemetry.Close] it; a nil Telemetry is not valid.
+// Telemetry records the metrics and spans of one client. Create it with [New], and release it with [Telemetry.Close]. A
+// nil Telemetry is not valid.
 type Telemetry struct {
 	name           string
 	nameAttr       attribute.KeyValue
 	tracer         trace.Tracer
-	hasProvider    bool // the tracer does not come from a placeholder
+	hasProvider    bool // New got a real TracerProvider, not a no-op or the global default
 	silence        silence
 	meter          metric.Meter
 	propagator     propagation.TextMapPropagator
@@ -81,7 +83,8 @@ type Telemetry struct {
 	observers map[*observer]struct{} // nil once closed
 }
 
-// New makes the instruments of one client. It fails only if the MeterProvider refuses one; the error names each that it refused.
+// New creates the instruments of one client. It fails only if the MeterProvider refuses instruments, and the error
+// names them.
 func New(options Options) (*Telemetry, error) {
 	provider := cmp.Or(options.TracerProvider, otel.GetTracerProvider())
 	t := &Telemetry{
@@ -125,8 +128,8 @@ func (t *Telemetry) Close() error {
 	return errors.Join(errs...)
 }
 
-// openNames are the names of the process's open Telemetries. The SDK adds up callbacks that observe the same attributes, so the names must
-// differ, and that cannot be left to the caller.
+// openNames holds the names of the process's open Telemetries, so that New can make each name unique. With equal names,
+// the SDK would add up the metrics of two clients.
 var openNames sync.Map
 
 func claimName(wanted string) string {

@@ -12,7 +12,8 @@ import (
 // Keys, topics and names may be any bytes, but OTLP encodes only UTF-8. One invalid string makes the exporter drop its whole
 // batch, with the spans of other libraries. So all text reaches OpenTelemetry through the two functions in this file.
 
-// validText writes each byte that is not UTF-8 as \xNN. Unlike U+FFFD, that keeps two binary names in two series.
+// validText escapes each byte that is not UTF-8 as \xNN. Replacing such bytes with U+FFFD would merge different binary
+// names into one series.
 func validText(text string) string {
 	if utf8.ValidString(text) {
 		return text

@@ -21,7 +21,8 @@ func (t *Telemetry) Fence(ctx context.Context, took time.Duration, err error) {
 	}
 }
 
-// InvalidationLag records the time from a canary write to its push on the link to server.
+// InvalidationLag records the time from a test write of this client (Options.Canary) until its invalidation arrived
+// from server.
 func (t *Telemetry) InvalidationLag(ctx context.Context, server Server, lag time.Duration) {
 	if h := t.instruments.invalidationLag; h.Enabled(ctx) {
 		h.Record(ctx, lag.Seconds(), t.lags.get(server, t.lagSeries).success.record...)

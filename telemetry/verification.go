@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// VerificationAge records for how long L1 of a cache had held what was found to be wrong.
+// VerificationAge records the age of an L1 entry that Options.Verify found to differ from Redis.
 func (t *Telemetry) VerificationAge(ctx context.Context, cache string, age time.Duration) {
 	if h := t.instruments.verificationAge; h.Enabled(ctx) {
 		h.Record(ctx, age.Seconds(), t.ages.get(cache, t.cacheSeries).success.record...)
