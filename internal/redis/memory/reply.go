@@ -46,5 +46,5 @@ func appendValue(b []byte, value any, protocol int) []byte {
 		}
 		return list('%', len(v)/2, v)
 	}
-	panic(fmt.Sprintf("memoryredis: a command returned a %T", value))
+	panic(fmt.Sprintf("in-memory Redis: a command returned a %T", value))
 }

@@ -57,7 +57,7 @@ func (r *Route) Option() rueidis.ClientOption {
 }
 
 // ErrClosed is returned by Dial after Server.Close.
-var ErrClosed = errors.New("memoryredis: the server is closed")
+var ErrClosed = errors.New("in-memory Redis: the server is closed")
 
 // Dial returns a new connection.
 func (r *Route) Dial() (net.Conn, error) {
