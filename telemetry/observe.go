@@ -97,7 +97,7 @@ type FillsRejected struct {
 
 // Flushes counts how often L1 was cleared, by nearcache.reason.
 type Flushes struct {
-	Reconnect int64 // a tracking connection was lost or established again
+	Reconnect int64 // a tracking connection was lost
 	Overflow  int64 // one invalidation message named too many keys
 	FlushAll  int64 // Redis ran FLUSHALL or FLUSHDB
 	Topology  int64 // cluster slots moved, or a primary changed
