@@ -13,22 +13,28 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// An Announcer completes a write: it tells all nodes what Redis does not push. An announcement must follow its command, because a node that
-// handled it first could fetch the old value and keep it.
+// An Announcer publishes a write's keys on the message bus, so that other nodes invalidate them without a push from
+// Redis. The announcement must follow the Redis command. Otherwise:
+//
+//  1. Node A announces k, and node B evicts k.
+//  2. B fetches the old value from Redis, and caches it.
+//  3. A's command changes k, and nothing invalidates B's entry again.
 type Announcer interface {
-	// Announce tells all nodes that keys have changed. If the broker does not accept that, it is queued, and the error wraps ErrPending.
+	// Announce tells all nodes that keys have changed. If the broker does not accept the message, the announcement is
+	// queued, and the error wraps ErrPending.
 	Announce(ctx context.Context, keys []string) error
-	// AnnounceDeleted is Announce for deleted keys. For gone see DeleteWithTombstones.
+	// AnnounceDeleted is Announce for deleted keys. It also makes other nodes drop the values that FailSafe keeps for
+	// those keys. gone is the argument that was passed to DeleteWithTombstones.
 	AnnounceDeleted(ctx context.Context, keys []string, gone time.Duration) error
-	// AnnounceEverything is Announce for all keys.
+	// AnnounceEverything makes all other nodes flush L1.
 	AnnounceEverything(ctx context.Context) error
-	// Swept ends a sweep.
+	// Swept is called after a scan has deleted the keys under a prefix. With RequireBus, it flushes L1 on all nodes.
 	Swept(ctx context.Context) error
 
 	announceLater(keys ...string) // announces in the background
 }
 
-// pushed is the Announcer of a client with tracking. Redis has told all nodes already.
+// pushed is the Announcer of a client with tracking. It does nothing, because Redis pushes each write to all nodes.
 type pushed struct{}
 
 func (pushed) Announce(context.Context, []string) error                       { return nil }
@@ -37,8 +43,9 @@ func (pushed) AnnounceEverything(context.Context) error                       { 
 func (pushed) Swept(context.Context) error                                    { return nil }
 func (pushed) announceLater(...string)                                        {}
 
-// helping is the Announcer of a client with Degrade and a bus. Other nodes may get no pushes, but no write fails or is queued for them.
-// A sweep flushes no L1, because the nodes that track would lose theirs too.
+// helping is the Announcer of a client with Tracking set to Degrade and a bus. It announces writes for nodes that have
+// lost tracking, as a best effort: a failed announcement neither fails the write nor is queued. Deleting a prefix
+// flushes no L1, because the nodes whose tracking works would lose their entries too.
 type helping struct {
 	pushed
 	store *Store
@@ -47,7 +54,8 @@ type helping struct {
 	flush func(ctx context.Context) error
 }
 
-// HelpNodes makes all writes end with help, or with later where nothing may wait. It must precede them. flush announces all keys.
+// HelpNodes turns on best-effort announcements on the bus, for nodes that have lost tracking. Call it before the first
+// write. help announces keys, later announces them without blocking, and flush makes all nodes flush L1.
 func (r *Store) HelpNodes(help func(ctx context.Context, keys []string), later func(keys []string), flush func(ctx context.Context) error) {
 	r.Announcer = helping{store: r, help: help, later: later, flush: flush}
 }
@@ -66,16 +74,22 @@ func (h helping) AnnounceDeleted(ctx context.Context, keys []string, gone time.D
 func (h helping) AnnounceEverything(ctx context.Context) error { return h.flush(ctx) }
 func (h helping) announceLater(keys ...string)                 { h.later(keys) }
 
-// evictUnpushed follows a command that has ended after its caller left. This node may have fetched the old values again.
+// evictUnpushed evicts keys from this node after a command that finished when its caller had already left. It skips
+// keys that Redis pushes anyway. Without this eviction:
+//
+//  1. A caller's Delete of k times out, and evicts k locally. The DEL is still on its way.
+//  2. A reader on this node fetches the old value, and caches it.
+//  3. Redis executes the DEL, and no invalidation reaches this node.
 func (r *Store) evictUnpushed(keys ...string) {
 	for _, key := range keys {
 		if !r.Servers.Of("", key).PushesAll() {
-			r.Caches.Announced(key) // a bus does not bring a node its own announcement
+			r.Caches.Announced(key) // the bus does not deliver a node's own announcements
 		}
 	}
 }
 
-// withNotes returns deleted keys, followed by the notes that make other nodes drop their last good values.
+// withNotes returns the deleted keys, followed by their note keys. The invalidation of a note key makes other nodes
+// drop the value that FailSafe keeps for the item: see Tombstones.
 func (r *Store) withNotes(keys []string, gone time.Duration) []string {
 	all := slices.Clip(keys)
 	for _, key := range keys {
@@ -86,21 +100,21 @@ func (r *Store) withNotes(keys []string, gone time.Duration) []string {
 	return all
 }
 
-// Nodes are the other nodes on the bus.
+// Nodes publishes announcements to the other nodes on the bus.
 type Nodes interface {
-	Announce(ctx context.Context, keys []string, timeout time.Duration) error // for each message
+	Announce(ctx context.Context, keys []string, timeout time.Duration) error // the timeout applies to each message
 	AnnounceEverything(ctx context.Context) error
 	Away() error // why the broker is known to be unavailable, or nil
 }
 
-// onBus is the Announcer of a client whose source of invalidations is a bus.
+// onBus is the Announcer of a client with RequireBus, whose invalidations come from the bus instead of Redis.
 type onBus struct {
 	store *Store
 	nodes Nodes
 }
 
-// UseBus makes all writes end with an announcement. It must precede them.
-// A write waits for the broker as it does for Redis: each message gets RemoteTimeout.
+// UseBus makes every write end with an announcement on the bus. Call it before the first write. A write waits for the
+// broker as it does for Redis: each message gets RemoteTimeout.
 func (r *Store) UseBus(nodes Nodes) {
 	bus := onBus{store: r, nodes: nodes}
 	r.Announcer, r.Unannounced.send = bus, bus.publishPending
@@ -131,7 +145,11 @@ func (b onBus) flushNodes(ctx context.Context, timeout time.Duration) error {
 	return b.nodes.AnnounceEverything(ctx)
 }
 
-// Swept flushes L1 on all nodes. They may hold keys that Redis had evicted, which no sweep finds.
+// Swept flushes L1 on all nodes after a prefix was deleted. Announcing only the deleted keys would not be enough:
+//
+//  1. Node B caches k. Redis then evicts k, which nobody announces.
+//  2. Node A scans the prefix, does not find k, and so does not announce it.
+//  3. B goes on serving k.
 func (b onBus) Swept(ctx context.Context) error {
 	if b.store.hasRedis() {
 		b.store.Caches.ForgetAll(servers.FlushManual)
@@ -143,8 +161,9 @@ func (b onBus) announceLater(keys ...string) {
 	b.store.Unannounced.enqueue(pendingKey{remaining: 1}, keys...)
 }
 
-// publish calls send, and queue if that fails. It does not wait for a broker that is away once an
-// announcement has failed. Until then the outage may be a short reconnect.
+// publish calls send, and calls queue if send fails. While announcements are pending and the broker is known to be
+// down, publish queues at once, so that writes do not each wait for a timeout. The first write of an outage does wait,
+// because the outage may be a short reconnect.
 func (b onBus) publish(send func() error, queue func()) (err error) {
 	if b.store.Unannounced.Waiting.Load() > 0 {
 		err = b.nodes.Away()
@@ -159,10 +178,11 @@ func (b onBus) publish(send func() error, queue func()) (err error) {
 	return nil
 }
 
-// publishPending is deletePending for announcements. Its timeout grows with the wait, so that a slow broker gets them too.
+// publishPending makes one attempt to publish all queued announcements. Its results are those of deletePending. The
+// timeout grows with the age of the queue, so that a slow broker eventually accepts the messages.
 func (b onBus) publishPending(ctx context.Context) (progress bool, blocked, err error) {
 	u := &b.store.Unannounced
-	keys := slices.Concat(slices.Collect(u.readyKeys)...) // few large messages cost a slow broker less
+	keys := slices.Concat(slices.Collect(u.readyKeys)...) // a slow broker handles a few large messages best
 	prefixes, _ := u.readyPrefixes()
 	timeout := u.store.RemoteTimeout + time.Since(u.since)
 	if len(keys) > 0 {
@@ -189,7 +209,8 @@ func (b onBus) publishPending(ctx context.Context) (progress bool, blocked, err 
 	return progress, blocked, err
 }
 
-// Waiting returns the sum of both queues.
+// Waiting returns the statistics of pending invalidations: deletions that wait for Redis, plus announcements that wait
+// for the bus.
 func (r *Store) Waiting() Waiting {
 	sum, other := r.Undelivered.Stats(), r.Unannounced.Stats()
 	sum.Keys, sum.Prefixes, sum.Delivered = sum.Keys+other.Keys, sum.Prefixes+other.Prefixes, sum.Delivered+other.Delivered

@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// An Attempt ends when the redelivery loop has done what is possible now: the queue is empty, or a pass that began
-// after the request has failed or delivered nothing. The zero Attempt has nothing to deliver.
+// An Attempt lets a caller such as Close wait for one try to deliver the pending invalidations. The attempt ends when
+// the queue is empty, or when a pass over the queue that began after the request has failed or delivered nothing. The
+// zero Attempt has nothing to deliver.
 type Attempt struct{ stalled, loopEnded <-chan struct{} }
 
 // Wait returns when the attempt or ctx has ended.
@@ -21,7 +22,7 @@ func (a Attempt) Wait(ctx context.Context) {
 	}
 }
 
-// Attempt starts a pass at once if an invalidation under the prefix is pending.
+// Attempt makes the redelivery loop try at once, if an invalidation under the prefix is pending.
 func (u *Undelivered) Attempt(prefix string) Attempt {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -34,7 +35,7 @@ func (u *Undelivered) Attempt(prefix string) Attempt {
 	return Attempt{stalled: stalled, loopEnded: u.ended}
 }
 
-// pendsUnder reports whether the queue covers a key under the prefix. The caller holds the lock.
+// pendsUnder reports whether an invalidation of some key under the prefix is pending. The caller holds the lock.
 func (u *Undelivered) pendsUnder(prefix string) bool {
 	for key := range u.keys {
 		if strings.HasPrefix(key, prefix) {
@@ -60,8 +61,9 @@ func (u *Undelivered) takeAttempts() []chan struct{} {
 
 type attemptKey struct{}
 
-// forAttempts returns the context of a pass. If an attempt waits, the pass also reads from a server that has just
-// failed. A tagged item's key must be read first, and there may be no later pass.
+// forAttempts returns the context for one pass over the queue. If a caller waits for an Attempt, the context lets reads
+// bypass an open circuit breaker. Deleting a tagged item first needs a read to find its Redis key, and during Close
+// there may be no later pass.
 func forAttempts(ctx context.Context, attempts []chan struct{}) context.Context {
 	if len(attempts) == 0 {
 		return ctx

@@ -18,8 +18,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 )
 
-// RunDetached runs do to completion, but returns as soon as ctx ends. deleted lists the keys that do deletes.
-// They are announced when do ends, if the caller has left by then.
+// RunDetached runs do to completion, but returns as soon as ctx ends, so that a cancelled request does not cancel its
+// invalidation. deleted lists the keys that do deletes. If the caller has left when do ends, RunDetached evicts and
+// announces those keys itself, and queues them if do has failed.
 func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error, deleted ...string) error {
 	if ctx.Done() == nil {
 		return do(ctx)
@@ -42,10 +43,10 @@ func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error,
 		r.Work.More()
 		go func() {
 			defer r.Work.End()
-			_ = r.Undelivered.retryLater(<-ended, deleted...) // the caller has left
+			_ = r.Undelivered.retryLater(<-ended, deleted...) // no caller is left to get the error
 			r.evictUnpushed(deleted...)                       // a deletion that fails may have removed some keys too
 			end()
-			_ = r.AnnounceDeleted(context.Background(), deleted, 0) // it is queued after a failure
+			_ = r.AnnounceDeleted(context.Background(), deleted, 0) // a failed announcement is queued
 		}()
 	}
 	return &detachedError{background.Cause(ctx)}
@@ -57,10 +58,11 @@ type detachedError struct{ cause error }
 func (e *detachedError) Error() string { return e.cause.Error() }
 func (e *detachedError) Unwrap() error { return e.cause }
 
-// DeleteWithTombstones deletes keys from Redis, even if ctx ends first, and queues the deletions that fail. Their gone tombstones get a TTL
-// of at least gone. It returns nil, or one result per key.
+// DeleteWithTombstones deletes keys from Redis, even if ctx ends first, and queues the deletions that fail. It first
+// writes the tombstones that SourceLag and FailSafe need. gone is the minimum TTL of the tombstones for FailSafe; with
+// 0, this node's caches decide. The result is nil, or one error or nil per key.
 func (r *Store) DeleteWithTombstones(ctx context.Context, keys []string, gone time.Duration) []error {
-	if !r.hasRedis() { // without Redis, the announcement is all there is
+	if !r.hasRedis() { // a client without Redis only announces the keys on the bus
 		return nil
 	}
 	if ctx.Done() != nil && ctx.Err() == nil && gone == 0 && len(keys) == 1 {
@@ -89,13 +91,14 @@ func (r *Store) DeleteWithTombstones(ctx context.Context, keys []string, gone ti
 		}
 		return nil
 	}, keys...)
-	if err != nil { // each must not be read: the deletions may still be running
+	if err != nil { // do not read the variable each: the goroutine may still write it
 		return slices.Repeat([]error{r.Undelivered.retryLater(err, keys...)}, len(keys))
 	}
 	return each
 }
 
-// deleteByShard deletes keys after their tombstones, and returns one result per key. A shard that fails holds up no other.
+// deleteByShard writes the tombstones of keys and then deletes the keys, on all servers in parallel, so that a failed
+// server delays no other. It returns one result per key.
 func (r *Store) deleteByShard(ctx context.Context, keys []string, gone time.Duration) []error {
 	results := make([]error, len(keys))
 	_ = servers.Split(keys, r.Servers.Owners(keys), func(_ *servers.Server, indexes []int, own []string) error {
@@ -112,8 +115,9 @@ func (r *Store) deleteByShard(ctx context.Context, keys []string, gone time.Dura
 	return results
 }
 
-// deleteInline deletes a key on the caller's goroutine, if the key needs no tombstones, nothing is pending, and the
-// node is busy or the server is near. After false the key may still exist, and the caller must delete it.
+// deleteInline is the fast path of Delete: it starts no goroutine for the deletion (see send.Client.DeleteInline). It
+// applies if the key needs no tombstones, nothing is pending, and the node is batching or the server is at most 1 ms
+// away. If sent is false, the key may still exist, and the caller must delete it.
 func (r *Store) deleteInline(ctx context.Context, key string) (sent bool, err error) {
 	if r.Undelivered.Waiting.Load() > 0 {
 		return false, nil
@@ -128,12 +132,12 @@ func (r *Store) deleteInline(ctx context.Context, key string) (sent bool, err er
 	return s.Pushes() && s.Status().RoundTrip <= time.Millisecond && s.Send.DeleteInline(ctx, key), nil
 }
 
-// deleteBatched is deleteInline for a busy node.
+// deleteBatched is deleteInline for a node that batches its writes: the DEL joins the next shared pipeline.
 func (r *Store) deleteBatched(ctx context.Context, batched *send.BatchedWrite, key string) (sent bool, err error) {
 	err = batched.Delete(ctx, key)
 	switch {
 	case !batched.Abandoned():
-		return err == nil, nil // the next attempt may find a new connection or primary
+		return err == nil, nil // after an error, the slow path retries on a new connection or primary
 	case ctx.Err() == nil: // RemoteTimeout has passed
 		return true, err
 	}
@@ -145,7 +149,8 @@ func (r *Store) deleteBatched(ctx context.Context, batched *send.BatchedWrite, k
 	return true, r.RunDetached(ctx, finish, key)
 }
 
-// retryLater queues keys if their deletion has failed, and returns the error for the caller.
+// retryLater queues the keys for redelivery if cause says that their deletion has failed. It returns the error for the
+// caller, which says whether the deletion is pending or lost.
 func (u *Undelivered) retryLater(cause error, keys ...string) error {
 	if cause == nil || errors.Is(cause, errs.ErrClosed) {
 		return cause
@@ -165,7 +170,7 @@ func (r *Store) delete(ctx context.Context, keys []string) error {
 		return reply.FirstError(r.DeleteEach(ctx, keys)...)
 	}
 	s := r.Servers.Of("", keys[0])
-	for batch := range slices.Chunk(keys, send.MaxBatchKeys) { // a DEL blocks the server
+	for batch := range slices.Chunk(keys, send.MaxBatchKeys) { // a DEL of many keys would block the server
 		err := send.RepeatIfBroken(ctx, r.RemoteTimeout, func() error { return s.Send.Delete(ctx, batch) })
 		if s.Send.Refusals.Record(ctx, send.Deletions, batch[0], err); err != nil {
 			return err
@@ -181,7 +186,8 @@ func (r *Store) DeleteEach(ctx context.Context, keys []string) []error {
 	}), rueidis.RedisResult.Error)
 }
 
-// eachRepeated is each for deletions and tombstones, which may be executed twice: see send.RepeatIfBroken.
+// eachRepeated is Store.each for commands that are safe to execute twice: deletions and tombstones. It resends the
+// commands that met a broken connection.
 func (r *Store) eachRepeated(ctx context.Context, operation string, keys []string, command send.Builder) []rueidis.RedisResult {
 	results, open := make([]rueidis.RedisResult, len(keys)), make([]int, len(keys))
 	for i := range open {

@@ -1,13 +1,17 @@
-// Package l2 is Redis as the caches use it. A key holds a value, the lease of a running load, or an absence marker. Values are opaque here.
+// Package l2 implements the Redis tier (L2) of the typed caches: fetches, leases, writes and deletions. A key holds a
+// value, the lease of a running load, or a not-found marker. Values are opaque bytes here.
 //
-// [Store] reads, writes and deletes keys. Its parts are [Leases], [Lock], [Tombstones], [Scanner], [Undelivered] and [Pending]. Package servers
-// picks the server, package send sends the commands, and package lua has the scripts. Calls to the layer above go through [Caches].
+// [Store] reads, writes and deletes keys. Its parts are [Leases], [Lock], [Tombstones], [Scanner], [Undelivered] and
+// [Pending]. Package servers picks the server, package send sends the commands, and package lua has the scripts. Calls
+// to the layer above go through [Caches].
 //
 // Invariants:
 //
-//   - A lease is used once. Any write to the key, by any program, removes it.
-//   - A loaded value replaces only its own lease, so a load never overwrites a newer value. Without a lease it needs an empty key.
-//   - A write is repeated only if no server has executed it, because a second attempt might undo a later write. A failed write becomes a deletion.
+//   - A lease is used once. Any write to the key, by any program, removes the lease.
+//   - A loaded value replaces only its own lease, so a load never overwrites a newer value. A load without a lease
+//     stores its value only in an empty key.
+//   - A write is repeated only if no server has executed it, because a second attempt might undo a later write. A
+//     failed write is queued as a deletion of its key: a pending deletion.
 //   - Only a call or an outbox row that names a prefix deletes by prefix. A full queue loses the deletion instead.
 //   - A pending deletion is sent before the key's next read or write: see SendPending and AwaitDeletes.
 package l2

@@ -17,7 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A Store is L2: Redis, as the caches use it.
+// A Store reads, writes and deletes the caches' keys in Redis (L2). All caches of a client share one Store.
 type Store struct {
 	Config
 	Announcer
@@ -44,17 +44,19 @@ type Config struct {
 	WrongType func(key, kind string) error // returns the error for a key that holds no string
 }
 
-// Caches is the layer above a Store.
+// Caches is how a Store calls the node's caches, which are in a higher layer.
 type Caches interface {
-	// Announced does what a push of the key does.
+	// Announced invalidates a key on this node, as if another node had announced its change on the bus.
 	Announced(key string)
-	// Forget evicts a deleted key from this node.
+	// Forget evicts a key that this node has deleted in Redis.
 	Forget(key string)
 	// ForgetAll flushes L1.
 	ForgetAll(why servers.FlushReason)
-	// TombstoneTTLs returns the TTLs of a key's tombstones. 0 means no tombstone.
+	// TombstoneTTLs returns the TTLs of the tombstones that a deletion of the key must write: lag for SourceLag, and
+	// gone for FailSafe. 0 means no tombstone.
 	TombstoneTTLs(key string) (lag, gone time.Duration)
-	// Emptied tells the caches with the chosen prefixes that all their items may have been deleted, and returns those caches.
+	// Emptied tells the caches whose prefix is chosen that all their items may have been deleted. It returns the
+	// prefixes and tombstone TTLs of those caches.
 	Emptied(chosen func(prefix string) bool) []Emptied
 	// PrefixOf returns the prefix of a key's cache, or "".
 	PrefixOf(key string) string
@@ -78,25 +80,34 @@ func New(config Config) *Store {
 // A Reply is what Redis holds under a key.
 type Reply struct {
 	State   State
-	Data    []byte        // the value if Held, the marker if Leased
-	TTL     time.Duration // remaining, or NoExpiry
-	Fetched localcache.Instant
-	Err     error             // set if Unavailable or Refused
-	TTLErr  error             // why FetchTTLs could not read the TTL
-	Shard   *localcache.Shard // of the server that answered, if it owns the key; if nil, the reply must not be cached
-	Unsure  bool              // Fetch has found no string, but the key may have another type: Inspect can tell
-	Over    *Reply            // for a lease that is handed to a writer: what the key held before
+	Data    []byte             // the value if Held, the marker if Leased
+	TTL     time.Duration      // remaining, or NoExpiry
+	Fetched localcache.Instant // just before the request; TTL counts from here
+	Err     error              // set if Unavailable or Refused
+	TTLErr  error              // why FetchTTLs could not read the TTL
 
-	// Unregistered marks a Missing key that does not exist, and whose creation Redis will not push: see send.ExistingKeys.
+	// Shard is the part of L1 for the server that answered. It is nil if the reply must not be cached, for example
+	// because that server does not own the key.
+	Shard *localcache.Shard
+
+	// Unsure marks a Missing key that may hold another type than a string. Inspect can tell.
+	Unsure bool
+
+	// Over is set only for a lease that a read hands to Update. It is what the key held before the lease.
+	Over *Reply
+
+	// Unregistered marks a Missing key that per-key tracking does not track, so Redis will not push its creation. See
+	// send.ExistingKeys.
 	Unregistered bool
 }
 
-// MayLeaveRegistration reports whether the fetch, which had the given context, may have registered an absent key.
+// MayLeaveRegistration reports whether the fetch, which ran with ctx, may have added a missing key to Redis's tracking
+// table. The caller must then write the key or call Registrations.End.
 func (r *Reply) MayLeaveRegistration(ctx context.Context) bool {
 	return r.State == Missing && !r.Unregistered && send.MayRegister(ctx)
 }
 
-// Content returns the value or the absence marker that the key holds, or "".
+// Content returns the value or the not-found marker that the key holds, or "".
 func (r *Reply) Content() string {
 	if r.State != Held && r.State != Negative {
 		return ""
@@ -104,12 +115,13 @@ func (r *Reply) Content() string {
 	return rueidis.BinaryString(r.Data)
 }
 
-// Remaining returns the value of a reply and the TTL that it has left now. The TTL is 0 if r is nil or has no value, or if that has expired.
+// Remaining returns the value of a reply and the TTL that it has left now. The TTL is 0 if r is nil, has no value, or
+// has expired.
 func (r *Reply) Remaining() (data []byte, ttl time.Duration) {
 	if r == nil || r.State != Held {
 		return nil, 0
 	}
-	if r.TTL == NoExpiry { // the scripts always set a TTL
+	if r.TTL == NoExpiry { // the scripts that write the value back need a TTL
 		return r.Data, TTL(maxTTLMillis)
 	}
 	if ttl = r.TTL - localcache.Now().Sub(r.Fetched); ttl < time.Millisecond {
@@ -124,18 +136,19 @@ type State int
 // The states of a key.
 const (
 	Held        State = iota // a value
-	Negative                 // an absence marker: a loader found nothing in the source
-	Missing                  // nothing
-	Leased                   // another load of the key is running
-	Refused                  // not a string: Err says what
+	Negative                 // a not-found marker: a loader found no such item
+	Missing                  // the key does not exist
+	Leased                   // a lease: another load of the key is running
+	Refused                  // another Redis type than a string: Err says which
 	Unavailable              // Redis did not answer: Err says why
-	NoRedis                  // there is no Redis
+	NoRedis                  // the client is configured without Redis
 )
 
 // NoExpiry is the TTL of a key that does not expire.
 const NoExpiry = time.Duration(-1)
 
-// Fetch reads a value and its TTL in one round trip. The TTL counts from before the request, so it ends no later here than in Redis.
+// Fetch reads a value and its TTL from the key's primary, in one round trip. The TTL counts from before the request, so
+// an entry expires no later in L1 than in Redis.
 func (r *Store) Fetch(ctx context.Context, key string) Reply {
 	answer := r.fetchAt(ctx, r.Servers.Of("", key), key)
 	r.Servers.RaiseMinWatermark(key)
@@ -152,7 +165,8 @@ func (r *Store) FetchFor(ctx context.Context, s *servers.Server, key string) Rep
 	return r.Fetch(ctx, key)
 }
 
-// conclusive reports whether a replica's reply can be used. A cluster replica reports a migrating key as missing, where a primary redirects.
+// conclusive reports whether a replica's reply can be used without asking the primary. In a cluster, Missing cannot: a
+// replica reports a key that has migrated as missing, whereas its primary redirects.
 func (r *Store) conclusive(answer Reply) bool {
 	return answer.State != Unavailable && (answer.State != Missing || !r.Servers.Slotted())
 }
@@ -203,12 +217,12 @@ func TTL(pttl int64) time.Duration {
 	case persistentKey:
 		return NoExpiry
 	case AbsentKey, unknownKey:
-		return 0 // expired between the two commands, or unknown: the value may be returned but not cached
+		return 0 // expired between GET and PTTL, or unknown: the value may be returned but not cached
 	}
 	return time.Duration(min(pttl, maxTTLMillis)) * time.Millisecond
 }
 
-// maxTTLMillis is a hundred years. A time.Duration cannot hold a TTL that ends in the year 9999.
+// maxTTLMillis caps TTLs at a hundred years. Redis accepts longer TTLs, which would overflow a time.Duration.
 const maxTTLMillis = int64(100 * 365 * 24 * time.Hour / time.Millisecond)
 
 func classify(message rueidis.RedisMessage, pttl int64, began localcache.Instant) Reply {
@@ -223,7 +237,8 @@ func classify(message rueidis.RedisMessage, pttl int64, began localcache.Instant
 	return answer
 }
 
-// failure converts a read's error to a Reply.
+// failure converts a read's error to a Reply. After WRONGTYPE it asks for the key's type, so that the error can name
+// it.
 func (r *Store) failure(ctx context.Context, s *servers.Server, key string, err error) Reply {
 	s.Send.Refusals.Record(ctx, send.Reads, key, err)
 	if !reply.Is(err, reply.WrongType) {
@@ -243,7 +258,8 @@ func (r *Store) failure(ctx context.Context, s *servers.Server, key string, err 
 	return Reply{State: Refused, Err: r.WrongType(key, kind)}
 }
 
-// Healthy reports whether a server is a tracked primary without recent timeouts or refusals, and no deletion is pending.
+// Healthy reports whether a server is a tracked primary without recent timeouts or refusals, and no deletion is
+// pending.
 func (r *Store) Healthy(s *servers.Server) bool {
 	return r.Undelivered.Waiting.Load() == 0 && s.Healthy()
 }

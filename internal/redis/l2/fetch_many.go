@@ -15,14 +15,14 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// FetchMany reads several values from their primaries, in as few round trips as their size allows. It does not read TTLs, which
-// would cost more than the values. FetchTTLs reads them afterwards.
+// FetchMany reads several values from their primaries, in as few round trips as their size allows. It does not read
+// TTLs, because one PTTL per key would cost more than the values. FetchTTLs reads them afterwards.
 func (r *Store) FetchMany(ctx context.Context, keys []string) []Reply {
 	return r.FetchManyFrom(ctx, keys, r.Servers.Owners(keys), new(send.ItemSize), new(send.Timeouts))
 }
 
-// FetchManyFrom is FetchMany from chosen servers. It asks the primary for keys that a replica cannot answer. size estimates
-// the size of a value, and timeouts lists the servers on which this read has timed out.
+// FetchManyFrom is FetchMany from chosen servers. It asks the primary for keys that a replica cannot answer. size
+// estimates the size of a value, and timeouts lists the servers on which this read has timed out.
 func (r *Store) FetchManyFrom(ctx context.Context, keys []string, from []*servers.Server, size *send.ItemSize, timeouts *send.Timeouts) []Reply {
 	replies := make([]Reply, len(keys))
 	fetch := func(from []*servers.Server) {
@@ -75,7 +75,7 @@ func (r *Store) fetchFrom(ctx context.Context, s *servers.Server, keys []string,
 		}
 		defer func() {
 			for n, err := range pendingErrs {
-				if err != nil { // Redis refuses this key's pending deletion, which must not fail the other keys
+				if err != nil { // Redis refuses this key's pending deletion; only this key fails
 					replies[first+n] = Reply{State: Unavailable, Err: err}
 				}
 			}
@@ -124,7 +124,7 @@ func (r *Store) fetchEach(ctx context.Context, s *servers.Server, keys []string,
 		case err == nil:
 			replies[n] = classify(message, unknownKey, began)
 			replies[n].Shard = s.ShardFor(key, direct[n])
-		case rueidis.IsRedisNil(err), reply.Is(err, reply.WrongType): // MGET returns nil for both
+		case rueidis.IsRedisNil(err), reply.Is(err, reply.WrongType): // as in MGET, both count as missing
 			if send.MayRegister(ctx) {
 				r.Registrations.End(key)
 			}
@@ -138,8 +138,8 @@ func (r *Store) fetchEach(ctx context.Context, s *servers.Server, keys []string,
 	}
 }
 
-// FetchTTLs adds TTLs to the replies of FetchMany. If Redis does not answer, a TTL stays 0. A write in between is harmless,
-// because its invalidation cancels the fill.
+// FetchTTLs adds TTLs to the replies of FetchMany. If Redis does not answer, a TTL stays 0. A write between the two
+// reads is harmless, because its invalidation keeps the old value out of L1.
 func (r *Store) FetchTTLs(ctx context.Context, keys []string, from []*servers.Server, replies []Reply) {
 	_ = servers.Split(keys, from, func(s *servers.Server, indexes []int, part []string) error {
 		began := localcache.Now()
@@ -161,7 +161,8 @@ func (r *Store) FetchTTLs(ctx context.Context, keys []string, from []*servers.Se
 	})
 }
 
-// RefuseOtherTypes marks the Missing keys that exist with another type as Refused. It rereads keys that have since become strings.
+// RefuseOtherTypes marks the Missing keys that exist with another type as Refused. It rereads keys that have since
+// become strings.
 func (r *Store) RefuseOtherTypes(ctx context.Context, keys []string, replies []Reply) error {
 	mayExist := func(answer Reply) bool { return answer.State == Missing && !answer.Unregistered }
 	if !slices.ContainsFunc(replies, mayExist) {
@@ -201,8 +202,9 @@ func (r *Store) RefuseOtherTypes(ctx context.Context, keys []string, replies []R
 // ErrJustWritten means that Inspect could not tell what a key holds, although Redis has answered.
 var ErrJustWritten = errors.New("the key was written while it was read")
 
-// Inspect reads keys from their primaries for a reader that must not guess. Missing means that the key does not exist, whatever its
-// type, and each other reply has its TTL. A key whose existence or TTL is unknown is Unavailable.
+// Inspect is a stricter FetchMany, for callers that must tell a missing key from a key of another type. Missing means
+// that no key of any type exists, and each other reply has its TTL. A key whose existence or TTL is unknown is
+// Unavailable.
 func (r *Store) Inspect(ctx context.Context, keys []string, size *send.ItemSize, timeouts *send.Timeouts) []Reply {
 	from := r.Servers.Owners(keys)
 	replies := r.FetchManyFrom(ctx, keys, from, size, timeouts)
@@ -225,7 +227,7 @@ func (r *Store) Inspect(ctx context.Context, keys []string, size *send.ItemSize,
 	for n, i := range indexes {
 		if others[n].State == Refused {
 			replies[i].State, replies[i].Err = Refused, others[n].Err
-		} else if reply.IsDenied(typeErr) { // +type is optional
+		} else if reply.IsDenied(typeErr) { // the ACL need not allow TYPE
 			replies[i].State, replies[i].Err = Refused, r.WrongType(keys[i], "value of another type")
 		} else {
 			replies[i] = Reply{State: Unavailable, Err: cmp.Or(typeErr, ErrJustWritten)}

@@ -14,12 +14,15 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Holders tells the lease of a slow node from that of a dead one.
+// Holders tells whether the node that holds a lease is slow or dead, so that a waiting reader knows whether to load the
+// key itself.
 //
-// A lease is its holder's first sign of life. While a cache has older leases, the holder keeps one alive key under the
-// cache's prefix. The lease itself keeps its TTL, because lua.Replace dates a load by it.
+// A new lease counts as a keepalive of its holder. While a node has older leases in a cache, it keeps rewriting one
+// short-lived alive key under the cache's prefix. Renewing the lease's own TTL is no option, because lua.Replace uses
+// that TTL to tell when the load began.
 //
-// The random text of a lease is followed by four fields, each after a period. Other releases treat them as more random text.
+// The random text of a lease is followed by four fields, each after a period. Older releases treat the fields as more
+// random text.
 //
 //  1. The ID of the node.
 //  2. The length of the cache's prefix. The alive key is that prefix, AliveSuffix and the ID.
@@ -40,36 +43,39 @@ const (
 	// AliveInterval is how often a holder writes its alive key. Redis pushes each write to all nodes.
 	AliveInterval = 200 * time.Millisecond
 
-	// silentAfter is how long a sign of life counts. It allows for one late write.
+	// silentAfter is how long after its last keepalive a holder counts as unresponsive. It allows for one late write.
 	silentAfter = 500 * time.Millisecond
 
 	holderIDLength = 12
 )
 
-// NewLease returns a marker for one of the keys of a loader call, in the cache with the given prefix.
+// NewLease returns a unique lease that names this node as its holder. prefix is the cache's prefix, and keys is the
+// number of keys in the loader call.
 func (h *Holders) NewLease(prefix string, keys int, ttl time.Duration, traceParent string) string {
 	holder := "." + h.id + "." + strconv.Itoa(len(prefix)) + "." + strconv.Itoa(keys) + "." + milliseconds(ttl)
 	return newMarker(leasePrefix, holder, traceParent)
 }
 
-// KeepAlive writes this node's alive key. The caller has begun Work.
+// KeepAlive writes this node's alive key, which tells waiting nodes that its loads are still running. The caller must
+// have called Work.Begin.
 func (h *Holders) KeepAlive(ctx context.Context, prefix string) {
-	// After a failure, other nodes may load for themselves.
+	// The error is ignored: at worst, other nodes load the keys themselves.
 	_ = h.store.Put(ctx, prefix+AliveSuffix+h.id, nil, silentAfter, func(error) {})
 }
 
-// A Holder is what a lease says about its load.
+// A Holder describes the node and the loader call behind a lease, as parsed from the lease's text.
 type Holder struct {
-	Keys int // of the loader call
+	Keys int // the number of keys in the loader call
 
 	aliveKey string // empty if the lease names no holder, as those of older releases do
 	leaseTTL time.Duration
 }
 
-// Named reports whether the lease names its holder, and so whether silence means anything.
+// Named reports whether the lease names its holder. Older releases name none and write no keepalives, so a missing
+// keepalive says nothing about them.
 func (h Holder) Named() bool { return h.aliveKey != "" }
 
-// HolderOf reads the lease in a key.
+// HolderOf parses the lease that a key holds. It returns the zero Holder if the lease names no holder.
 func HolderOf(key string, lease []byte) Holder {
 	text, _, _ := bytes.Cut(bytes.TrimPrefix(lease, []byte(leasePrefix)), []byte{0})
 	fields := strings.Split(string(text), ".")
@@ -98,8 +104,9 @@ type aliveCheck struct {
 	until  localcache.Instant
 }
 
-// Silent reports whether the holder of the lease in a reply has stopped giving signs of life, and until when that
-// answer holds. It may ask Redis. If Redis does not answer, the holder could not store its result either.
+// Silent reports whether the holder of a lease has stopped writing keepalives, and until when that answer is valid. It
+// may ask Redis. If Redis does not answer, the holder counts as unresponsive, because it could not store its result
+// either.
 func (h *Holders) Silent(ctx context.Context, holder Holder, lease *Reply) (silent bool, until localcache.Instant) {
 	if !holder.Named() || lease.TTL == NoExpiry {
 		return true, localcache.Never

@@ -19,11 +19,17 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Leases sets and replaces leases. A lease gives one node of the fleet the right to load a key. It is a marker in the key itself, so any
-// write ends it. A loaded value replaces only that marker, so it never overwrites a value written during the load.
+// Leases sets and replaces leases. A lease gives one node of the fleet the right to load a key. It is a unique marker
+// in the key itself, so any write or deletion removes it. A loaded value replaces only its own marker. With a plain SET
+// instead:
+//
+//  1. Node A's loader reads the old row.
+//  2. Node B commits a new row, and deletes the key.
+//  3. A stores the old row, which stays in Redis until its TTL.
 type Leases struct{ store *Store }
 
-// Markers start with ReservedPrefix, so Set refuses values that do.
+// A marker is a special value in an item's key: a lease, or a cached not-found result. All markers start with
+// ReservedPrefix, so Set refuses values that do.
 const (
 	ReservedPrefix = keycodec.Reserved
 	leasePrefix    = ReservedPrefix + "lease\x00"
@@ -34,7 +40,8 @@ const (
 // traceparent, if any, so that waiting nodes can link to the load.
 func NewLease(traceParent string) string { return newMarker(leasePrefix, "", traceParent) }
 
-// NewWriteMarker is NewLease for a write to the source. The value of such a write is new, even if the source that loaders read lags.
+// NewWriteMarker returns the lease that Config.Store holds while it writes to the database. lua.Replace skips the
+// SourceLag check for this lease, because the value comes from the writer and not from a lagging replica.
 func NewWriteMarker(traceParent string) string { return newMarker(leasePrefix+"w", "", traceParent) }
 
 func newMarker(prefix, holder, traceParent string) string {
@@ -71,11 +78,14 @@ func leaseCommand(redis rueidis.Client, key, lease string, ttl time.Duration) ru
 	return redis.B().Set().Key(key).Value(lease).Nx().Px(ttl).Build()
 }
 
-// acquireOrFetch is Acquire for a key that has not been read. If it does not get the lease, it returns what Fetch would, usually from the same round trip.
+// acquireOrFetch is Acquire for a key that inflight.MissPredictor expects to be missing, so the caller has skipped the
+// fetch. That saves a reload one round trip: without it, the mean read is up to 20 % slower in a simulation with Redis
+// 1 ms away. If the guess was wrong, acquireOrFetch returns what Fetch would, usually from the same round trip.
 func (ls *Leases) acquireOrFetch(ctx context.Context, key, lease string, ttl time.Duration) (found Reply, acquired bool) {
-	s, read, attempts := ls.store.Servers.Of("", key), new(Reply), 0 // after an error, the command may still write to read
+	// read is separate from found, because the command may still write to it after a timeout.
+	s, read, attempts := ls.store.Servers.Of("", key), new(Reply), 0
 	acquired, err := ls.acquire(ctx, "PIPELINE SET", key, lease, func(ctx context.Context, redis rueidis.Client) (bool, error) {
-		attempts++ // a second one follows a redirection
+		attempts++ // a second attempt follows a redirection, and its reply must not be cached
 		began := localcache.Now()
 		results := redis.DoMulti(ctx, leaseCommand(redis, key, lease, ttl), redis.B().Get().Key(key).Build(), redis.B().Pttl().Key(key).Build())
 		value, getErr := results[1].ToMessage()
@@ -91,14 +101,18 @@ func (ls *Leases) acquireOrFetch(ctx context.Context, key, lease string, ttl tim
 		return Reply{State: Missing}, true
 	case errors.Is(err, context.DeadlineExceeded):
 		return Reply{State: Unavailable, Err: err}, false
-	case err != nil || read.State == Unavailable: // Fetch conclusive what each failure means, and repeats a read on a broken connection
+	case err != nil || read.State == Unavailable: // Fetch classifies the failure, and retries on a broken connection
 		return ls.store.Fetch(ctx, key), false
 	}
 	ls.store.Servers.RaiseMinWatermark(key)
 	return *read, false
 }
 
-// acquire sends a command that sets a lease. If the outcome is unknown, the marker is removed, because nobody loads under it.
+// acquire sends a command that sets a lease. If the outcome is unknown, acquire queues the lease's removal. Otherwise:
+//
+//  1. The SET times out, so this node does not load under the lease.
+//  2. Redis executes the SET anyway.
+//  3. Readers on all nodes wait for a load that nobody runs.
 func (ls *Leases) acquire(ctx context.Context, operation, key, lease string, set command) (acquired bool, err error) {
 	dropMarker := func(err error) { ls.dropMarker(err, key, lease) }
 	acquired, err = ls.store.write(ctx, keyWrite{key: key, operation: operation, bytes: len(lease), do: set, late: dropMarker})
@@ -108,7 +122,8 @@ func (ls *Leases) acquire(ctx context.Context, operation, key, lease string, set
 	return acquired, err
 }
 
-// Mark overwrites a key with a marker. If that fails, the marker is removed, as in Acquire.
+// Mark overwrites a key with a marker, whatever the key holds. If the outcome is unknown, Mark queues the marker's
+// removal.
 func (ls *Leases) Mark(ctx context.Context, key, marker string, ttl time.Duration) error {
 	err := ls.store.Put(ctx, key, []byte(marker), ttl, func(err error) { ls.dropMarker(err, key, marker) })
 	if err != nil {
@@ -117,7 +132,8 @@ func (ls *Leases) Mark(ctx context.Context, key, marker string, ttl time.Duratio
 	return err
 }
 
-// dropMarker queues the removal of a marker, unless err is Redis's reply that it did not set the marker. It ignores ordinary values.
+// dropMarker queues the removal of a lease that nobody will use. It does nothing if err is an error reply, because
+// Redis then has not set the lease, or if marker is an ordinary value.
 func (ls *Leases) dropMarker(err error, key, marker string) {
 	if !reply.IsError(err) && isLease([]byte(marker)) {
 		ls.store.Undelivered.enqueueMarker(key, marker, 0)
@@ -126,14 +142,16 @@ func (ls *Leases) dropMarker(err error, key, marker string) {
 
 var replaceScript = lua.NewScript(lua.Replace)
 
-// Replace stores data if the key still holds expected, and reports whether it did. A ttl of 0 deletes the key. If Replace fails, it
-// removes both the old and the new marker.
+// Replace is a compare-and-set: it stores data if the key still holds expected, and reports whether it did. A ttl of 0
+// deletes the key. After an error, Replace queues the removal of expected and data if they are leases, so that no
+// reader waits for them.
 func (ls *Leases) Replace(ctx context.Context, key, expected string, data []byte, ttl time.Duration) (replaced bool, err error) {
 	p := Replacement{Key: key, Expected: expected, Data: data, TTL: ttl}
 	return ls.replace(ctx, p, ls.declaredTombstone(p))
 }
 
-// replace implements Replace. tombstone is a further key for the script to declare, or nil.
+// replace implements Replace. tombstone is the result of declaredTombstone: a second entry for the script's KEYS, or
+// nil.
 func (ls *Leases) replace(ctx context.Context, p Replacement, tombstone []string) (replaced bool, err error) {
 	key, expected, value, ttl := p.Key, p.Expected, rueidis.BinaryString(p.Data), p.TTL
 	dropMarkers := func(err error) {
@@ -155,10 +173,11 @@ func (ls *Leases) replace(ctx context.Context, p Replacement, tombstone []string
 	return replaced, err
 }
 
-// Release releases a lease without storing a result. It restores the value of over, which the lease has replaced; over may be nil.
+// Release removes a lease without storing a result. If the lease has replaced a value, over is that value, and Release
+// restores it. over may be nil.
 //
-// If Redis refuses the script, Release deletes the key or lets it expire, so that other nodes need not wait for the lease.
-// That may delete a value written a moment ago, which costs a load.
+// If Redis refuses the script, Release deletes the key or lets it expire, so that other nodes need not wait for the
+// lease. That may delete a value written a moment ago, which costs a load.
 func (ls *Leases) Release(ctx context.Context, key, lease string, over *Reply) {
 	data, ttl := over.Remaining()
 	_, err := ls.Replace(ctx, key, lease, data, ttl)
@@ -175,7 +194,12 @@ func (ls *Leases) Release(ctx context.Context, key, lease string, over *Reply) {
 
 var replaceDueScript = lua.NewScript(lua.ReplaceDue)
 
-// ReplaceDue is Replace for a value whose TTL is at most left, plus rounding. A value with a longer TTL was written again.
+// ReplaceDue is Replace that also requires the key's remaining TTL to be at most left, plus rounding. A longer TTL
+// shows that the key was written again. With only a comparison of the bytes:
+//
+//  1. A refresh of the value A begins, and its loader reads B from the database.
+//  2. A writer changes the row back to A, and stores A in the key.
+//  3. The refresh finds A, and overwrites it with the outdated B.
 func (ls *Leases) ReplaceDue(ctx context.Context, key, expected string, data []byte, ttl, left time.Duration) (replaced bool, err error) {
 	const rounding = 5 // milliseconds
 	value := rueidis.BinaryString(data)
@@ -191,23 +215,31 @@ func (ls *Leases) ReplaceDue(ctx context.Context, key, expected string, data []b
 	return replaced, err
 }
 
-// A Lease is a marker to be set, with the result of the attempt.
+// A Lease holds the arguments and the result of one attempt to take a lease: see TakeLeases.
 type Lease struct {
 	Key, Marker string
-	Over        *Reply // the value or, for a single lease, the other lease that the marker replaces; nil if the key must be empty
-	Found       *Reply // unless nil, it is set to what the key holds if the marker is not set; only for a single lease
-	Acquired    bool
-	Err         error
+
+	// Over is the value that the marker replaces, or nil if the key must be empty. If only one lease is taken, Over may
+	// also be another load's lease.
+	Over *Reply
+
+	// Found may be set if only one lease is taken. It then receives what the key holds if the lease is not acquired,
+	// which saves a fetch.
+	Found    *Reply
+	Acquired bool
+	Err      error
 }
 
-// TakeLeases sets markers, in as few round trips as their size allows. The caller has begun Work.
+// TakeLeases tries to take leases, in as few round trips as their size allows, and records each result in its Lease.
+// The caller must have called Work.Begin.
 func (ls *Leases) TakeLeases(ctx context.Context, leases []Lease, ttl time.Duration) {
 	switch l := &leases[0]; {
 	case len(leases) > 1:
 		ls.acquireMany(ctx, leases, ttl)
 	case l.Found != nil:
 		*l.Found, l.Acquired = ls.acquireOrFetch(ctx, l.Key, l.Marker, ttl)
-	case l.Over != nil && l.Over.State == Leased: // Replace would take the marker for that load's result, and check the lag tombstone
+	case l.Over != nil && l.Over.State == Leased:
+		// Replace would treat the new marker as the other load's result, and might delete it for SourceLag.
 		l.Acquired, l.Err = ls.ReplaceDue(ctx, l.Key, string(l.Over.Data), []byte(l.Marker), ttl, l.Over.TTL)
 	case l.Over != nil:
 		l.Acquired, l.Err = ls.Replace(ctx, l.Key, string(l.Over.Data), []byte(l.Marker), ttl)
@@ -236,7 +268,8 @@ func (ls *Leases) acquireMany(ctx context.Context, leases []Lease, ttl time.Dura
 	}
 }
 
-// CreateMany stores values under keys that hold nothing, after their pending deletions. It skips servers that refuse writes.
+// CreateMany stores values with SET NX, after sending the pending deletions of their keys. It skips servers that refuse
+// writes. The Marker of each Lease is the value.
 func (r *Store) CreateMany(ctx context.Context, values []Lease, ttl time.Duration) {
 	waiting := make([]error, len(values))
 	copy(waiting, r.Pending.AwaitDeletes(ctx, lists.Map(values, func(l Lease) string { return l.Key })...))
@@ -283,7 +316,8 @@ func (ls *Leases) ReplaceMany(ctx context.Context, replacements []Replacement) {
 	}
 }
 
-// CreateEach is ReplaceMany for keys that must be empty. It ignores Expected, and every TTL must be positive.
+// CreateEach stores each value with SET NX, and sets Replaced if the key was empty. It ignores Expected, and every TTL
+// must be positive.
 func (ls *Leases) CreateEach(ctx context.Context, values []Replacement) {
 	if len(values) == 1 {
 		v := &values[0]
@@ -298,7 +332,8 @@ func (ls *Leases) CreateEach(ctx context.Context, values []Replacement) {
 	}
 }
 
-// replaceCommand sends the whole script, because a pipeline cannot react to NOSCRIPT.
+// replaceCommand builds Replace's command for a pipeline. It uses EVAL with the whole script instead of EVALSHA,
+// because a pipeline cannot react to NOSCRIPT.
 func replaceCommand(redis rueidis.Client, p Replacement, tombstone []string) rueidis.Completed {
 	return redis.B().Eval().Script(lua.Replace).Numkeys(int64(1+len(tombstone))).Key(p.Key).Key(tombstone...).
 		Arg(p.Expected, rueidis.BinaryString(p.Data), milliseconds(p.TTL)).Arg(secondLagTombstone(p.Key)...).Build()

@@ -8,11 +8,18 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// lua.Replace compares a lease with its key's lag tombstone. While their slot migrates, the two may be on different
-// servers, and the script would find no tombstone. So the command declares both keys. In a migrating slot, Redis then
-// replies TRYAGAIN unless one server holds both, and the node makes the comparison itself.
+// With SourceLag, lua.Replace checks the key's lag tombstone before it stores a loaded value. A slot migration could
+// defeat that check:
+//
+//  1. A writer deletes k and sets its tombstone. One of the two keys then ends up on the migration's target.
+//  2. A loader reads the old row from a lagging database replica.
+//  3. The script runs on the server that holds the lease, finds no tombstone there, and stores the old row.
+//
+// So the command declares both keys. In a migrating slot, Redis then replies TRYAGAIN unless one server holds both, and
+// the node makes the comparison itself.
 
-// declaredTombstone returns the lag tombstone that a replacement must declare, or nil.
+// declaredTombstone returns the lag tombstone to list in the script's KEYS. It returns nil unless the replacement
+// stores a loaded value with SourceLag in a cluster.
 func (ls *Leases) declaredTombstone(p Replacement) []string {
 	if !ls.store.Servers.Slotted() {
 		return nil
@@ -25,16 +32,18 @@ func (ls *Leases) declaredTombstone(p Replacement) []string {
 	return []string{CompanionKey(p.Key, lagSuffix)}
 }
 
-// replaceInMigration is Replace after TRYAGAIN. It need not be atomic, because a later deletion ends the lease.
+// replaceInMigration is Replace after TRYAGAIN in a migrating slot: the node checks the lag tombstone itself. The check
+// need not be atomic with the store, because a later deletion removes the lease, and the store then fails.
 func (ls *Leases) replaceInMigration(ctx context.Context, p Replacement) (replaced bool, err error) {
-	// In this order, the time between the two reads counts against storing.
+	// Read the tombstone first. The time between the reads then shortens only the lease's TTL, which errs on the side
+	// of not storing.
 	tombstoneTTL, tombstoneErr := ls.remainingTTL(ctx, CompanionKey(p.Key, lagSuffix))
 	leaseTTL, leaseErr := ls.remainingTTL(ctx, p.Key)
 	if err := cmp.Or(tombstoneErr, leaseErr); err != nil {
 		ls.dropMarker(nil, p.Key, p.Expected)
 		return false, err
 	}
-	if tombstoneTTL > leaseTTL { // the load began within the lag
+	if tombstoneTTL > leaseTTL { // the load began within SourceLag of a change, so delete instead of storing
 		p.Data, p.TTL = nil, 0
 	}
 	return ls.replace(ctx, p, nil)
@@ -47,7 +56,7 @@ func (ls *Leases) replaceManyInMigration(ctx context.Context, replacements []*Re
 	})
 }
 
-// remainingTTL follows redirections. It returns 0 for a key that does not exist.
+// remainingTTL reads a key's TTL, and follows a cluster's redirections. It returns 0 for a key that does not exist.
 func (ls *Leases) remainingTTL(ctx context.Context, key string) (time.Duration, error) {
 	keys, replies := []string{key}, make([]Reply, 1)
 	ls.store.FetchTTLs(ctx, keys, ls.store.Servers.Owners(keys), replies)

@@ -11,18 +11,25 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
 
-// lockSuffix begins like the suffix of a tombstone, so that Clear and prefix deletions spare a lock, also those of older releases.
+// lockSuffix ends the name of a lock's key. It begins like the suffix of a tombstone, so that Clear and prefix
+// deletions skip the lock, also in older releases.
 const lockSuffix = lagSuffix + "\x00lock"
 
-// abandonedTTL is how long the key of a lock stays after the lock has expired. It tells the next holder that the last one did not finish.
+// abandonedTTL is how long a lock's key stays in Redis after the lock has expired. The leftover key tells the next
+// holder that the last one did not finish, so the cached item may be outdated.
 const abandonedTTL = 24 * time.Hour
 
-// A Lock lets one node of the fleet update an item in the source. A lease cannot do that, because every write and deletion of the item
-// ends it. So the lock is a companion key, which only other updates touch. One goroutine uses a Lock.
+// A Lock lets one node of the fleet at a time run Update on an item that has Config.Store. The lock is a separate key,
+// which only other updates touch. One goroutine uses a Lock. A lease in the item's key would not be enough:
+//
+//  1. Node A takes the lease, reads 1, and begins to write 2 to the database.
+//  2. Some Delete of the item removes the lease.
+//  3. Node B takes a new lease, reads 1, and also writes 2. One update is lost.
 type Lock struct {
 	Key string
 
-	// Dirty means that the item's key may hold an older value than the source. The next holder inherits the flag.
+	// Dirty means that the item's key may hold an older value than the database, so the holder must delete the key
+	// before it reads. A lock that expires or is released while dirty passes the flag to the next holder.
 	Dirty bool
 
 	store *Store
@@ -30,15 +37,17 @@ type Lock struct {
 	hold  time.Duration
 	held  bool
 
-	rival     string // the token of the holder that the last try has found
-	sightings int    // how many tries in a row have found it
+	rival     string // the token of the other holder, from the last TryAcquire
+	sightings int    // how many calls of TryAcquire in a row have found that token
 }
 
-// promptTries is more than the pushes that one holder causes, by taking and renewing the lock.
+// promptTries is how often a waiter may find the same holder before Crowded is true. It exceeds the number of pushes
+// that one holder causes by taking and renewing the lock.
 const promptTries = 4
 
-// Crowded reports whether pushes may wake the waiter although the lock does not change. That happens in a full
-// tracking table, where each try evicts the key of another waiter.
+// Crowded reports whether the waiter should pause between tries, because pushes keep waking it although the lock does
+// not change. That happens under per-key tracking when Redis's tracking table is full. Each try then evicts another
+// waiter's key from the table, which causes a push.
 func (l *Lock) Crowded() bool {
 	return l.store.Servers.Capabilities().RegistersKeys && l.sightings > promptTries
 }
@@ -55,7 +64,8 @@ func (ls *Leases) NewLock(key string, hold time.Duration) *Lock {
 	return &Lock{Key: tombstoneKey(key, lockSuffix), store: ls.store, token: ReservedPrefix + "lock\x00" + rand.Text(), hold: hold}
 }
 
-// TryAcquire acquires the lock if it is free or has expired. Otherwise it returns the longest useful wait before the next try.
+// TryAcquire acquires the lock if it is free or has expired. Otherwise it returns the longest useful wait before the
+// next try.
 func (l *Lock) TryAcquire(ctx context.Context) (acquired bool, wait time.Duration, err error) {
 	if err := l.store.checkCircuit(l.Key); err != nil {
 		return false, 0, err
@@ -67,7 +77,7 @@ func (l *Lock) TryAcquire(ctx context.Context) (acquired bool, wait time.Duratio
 	}); l.held || err != nil {
 		return l.held, 0, err
 	}
-	registering := send.Registering(ctx, send.AllKeys) // the waiter needs the lock's push
+	registering := send.Registering(ctx, send.AllKeys) // with per-key tracking, make Redis push the release
 	other := l.store.Fetch(registering, l.Key)
 	if other.MayLeaveRegistration(registering) {
 		l.store.Registrations.End(l.Key)
@@ -79,7 +89,10 @@ func (l *Lock) TryAcquire(ctx context.Context) (acquired bool, wait time.Duratio
 		l.noteRival(string(other.Data))
 		return false, other.TTL - abandonedTTL, nil
 	}
-	// The script checks the TTL again, because the holder may renew the lock meanwhile.
+	// The lock has expired, so take it over. The script checks the TTL again. Otherwise:
+	//  1. This node reads the TTL of an expired lock.
+	//  2. The holder renews the lock, with the same token.
+	//  3. This node replaces that token, and both nodes hold the lock.
 	takeOver := script(replaceDueScript, "+get +pttl +set", l.Key, string(other.Data), l.token, milliseconds(l.hold+abandonedTTL), milliseconds(abandonedTTL))
 	if other.TTL == NoExpiry { // another program has removed the TTL
 		takeOver = l.replace(string(other.Data), l.hold+abandonedTTL)
@@ -89,14 +102,15 @@ func (l *Lock) TryAcquire(ctx context.Context) (acquired bool, wait time.Duratio
 	return l.held, 0, err
 }
 
-// Renew restarts the lock's time. It returns false if the lock is lost.
+// Renew extends the lock by its hold time, counted from now. It returns false if the lock is lost.
 func (l *Lock) Renew(ctx context.Context) (held bool, err error) {
 	held, err = l.send(ctx, "EVALSHA", l.replace(l.token, l.hold+abandonedTTL))
-	l.held = held || reply.IsError(err) // after another error, send has queued the release
+	l.held = held || reply.IsError(err) // after a network error, send has already queued the release
 	return held, err
 }
 
-// Release ends the lock, if it is held. A dirty lock is not deleted but expires at once, without a wait for Redis.
+// Release ends the lock, if it is held. A dirty lock is marked as expired instead of deleted, so that the next holder
+// inherits Dirty. That write is queued, so Release does not wait for Redis.
 func (l *Lock) Release(ctx context.Context) {
 	switch {
 	case l.held && l.Dirty:

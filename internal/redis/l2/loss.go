@@ -8,7 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
 )
 
-// lossReportedFor is how long Health reports a loss after the queue has drained.
+// lossReportedFor is how long Health still reports lost deletions after the queue of pending deletions has drained.
 const lossReportedFor = 10 * time.Minute
 
 // A loss records that deletions did not fit into the queue. Undelivered.mu guards it.
@@ -20,7 +20,7 @@ type loss struct {
 	log         ratelimit.Limit
 }
 
-// recordLoss counts a key that is not queued. The caller holds the lock.
+// recordLoss counts a deletion that is dropped because the queue is full. The caller holds the lock.
 func (u *Undelivered) recordLoss(key string) {
 	u.lost.Add(1)
 	u.loss.prefix = u.store.Caches.PrefixOf(key)
@@ -33,7 +33,8 @@ func (l *loss) queueDrained() {
 	}
 }
 
-// logLoss logs that deletions were lost since the last call. It logs without the lock, because a log handler may call Stats.
+// logLoss logs that deletions were lost since the last call. It logs without the lock, because a log handler may call
+// Stats.
 func (u *Undelivered) logLoss() {
 	u.mu.Lock()
 	due, prefix := u.loss.unlogged && u.loss.log.Allow(time.Second), u.loss.prefix
@@ -44,7 +45,7 @@ func (u *Undelivered) logLoss() {
 	if due {
 		u.store.Logger.Error("nearcache: an invalidation is lost: too many are pending, so repeat the failed calls",
 			slog.String("prefix", prefix), slog.Uint64("lost_total", u.lost.Load()),
-			slog.Uint64("lost since Open", u.lost.Load())) // for older log queries
+			slog.Uint64("lost since Open", u.lost.Load())) // an older name, kept for users' log queries
 	}
 }
 

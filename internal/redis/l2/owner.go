@@ -16,15 +16,16 @@ func (r *Store) BatchKeys(prefix, key string, size *send.ItemSize) int {
 	return r.sender(prefix, key).Batches.Keys(size)
 }
 
-// AllowWrites returns an error while loads should not write to the owner of the key prefix+key: see send.Refusals.
+// AllowWrites returns an error while the owner of the key prefix+key is known to refuse writes, for example because it
+// is out of memory. A load then takes no lease and stores nothing. See send.Refusals.
 func (r *Store) AllowWrites(prefix, key string) error {
 	return r.sender(prefix, key).Refusals.Allow(send.Writes)
 }
 
-// recordWritten records that the owner of a key has accepted a write.
+// recordWritten records that the owner of a key has accepted a write, which ends an earlier refusal of writes.
 func (r *Store) recordWritten(ctx context.Context, key string) {
 	r.sender("", key).Refusals.Record(ctx, send.Writes, key, nil)
 }
 
-// checkCircuit returns an error if the owner of a key has just failed to reply.
+// checkCircuit returns an error while the circuit breaker of a key's server is open.
 func (r *Store) checkCircuit(key string) error { return r.sender("", key).Circuit.Allow(key) }

@@ -15,10 +15,16 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// Pending orders the deletions queued in Undelivered before the reads and writes of their keys.
+// Pending sends a key's pending deletion, which waits in Undelivered after a failure, before this node reads or writes
+// the key again.
 type Pending struct{ store *Store }
 
-// SendPending delivers the pending deletions of keys before they are read from their primaries. While nothing is pending, it costs one atomic load.
+// SendPending delivers the pending deletions of keys before they are read from their primaries. While nothing is
+// pending, it costs one atomic load. Without it:
+//
+//  1. Delete of k fails during an outage, and is queued.
+//  2. Redis returns, and this node fetches k before the redelivery loop runs.
+//  3. The node reads the value that it has deleted.
 func (p *Pending) SendPending(ctx context.Context, keys ...string) error {
 	return reply.FirstError(p.sendPending(ctx, false, keys...)...)
 }
@@ -28,8 +34,9 @@ func (r *Store) TryPending(ctx context.Context, keys []string) {
 	r.Pending.sendPending(ctx, false, keys...)
 }
 
-// SendPendingNamed delivers the deletions that QueueLookup has queued under the names of keys. It returns nil, or one result per key.
-// Without deliver, it fails for each key that has one. While nothing is pending, it does not call name.
+// SendPendingNamed is SendPending for tagged items, whose deletions QueueLookup has queued under name(key). If deliver
+// is false, it sends nothing, and fails for each key with a pending deletion. It returns nil, or one result per key.
+// While nothing is pending, it does not call name.
 func (r *Store) SendPendingNamed(ctx context.Context, keys []string, name func(string) string, deliver bool) []error {
 	if r.Undelivered.Waiting.Load() == 0 {
 		return nil
@@ -48,8 +55,8 @@ func (r *Store) SendPendingNamed(ctx context.Context, keys []string, name func(s
 
 var errUndelivered = errors.New("nearcache: the item's invalidation is pending")
 
-// sendPending returns nil, or one result per key. A read from a replica delivers nothing and fails for each pending key, because not even
-// the primary has that deletion.
+// sendPending delivers the pending deletions of keys, and returns nil, or one result per key. For a read from a
+// replica, it delivers nothing and fails each pending key with ErrBehind, so that the read goes to the primary.
 func (p *Pending) sendPending(ctx context.Context, fromReplica bool, keys ...string) []error {
 	if p.store.Undelivered.Waiting.Load() == 0 {
 		return nil
@@ -69,8 +76,12 @@ func (p *Pending) sendPending(ctx context.Context, fromReplica bool, keys ...str
 	return lists.Map(keys, func(key string) error { return byName[key] })
 }
 
-// AwaitDeletes completes the pending and in-flight deletions of keys before they are written. A late deletion would remove the new value.
-// It returns nil, or one result per key.
+// AwaitDeletes completes the pending and running deletions of keys before they are written. It returns nil, or one
+// result per key. Without it:
+//
+//  1. Delete of k times out, and its DEL is queued or still on its way.
+//  2. The caller sets k to a new value, and Set succeeds.
+//  3. The late DEL removes the new value.
 func (p *Pending) AwaitDeletes(ctx context.Context, keys ...string) []error {
 	for p.store.Undelivered.Waiting.Load() > 0 {
 		for range deletionsAfterWrite {
@@ -82,15 +93,16 @@ func (p *Pending) AwaitDeletes(ctx context.Context, keys ...string) []error {
 		if done == nil {
 			break
 		}
-		if err := background.Wait(ctx, done); err != nil { // a deletion that fails is queued before done is closed
+		if err := background.Wait(ctx, done); err != nil { // a failed deletion is queued by then, for the next round
 			return slices.Repeat([]error{err}, len(keys))
 		}
 	}
 	return nil
 }
 
-// awaitDeletesFor is AwaitDeletes for one kind of command. If the ACL denies a deletion, a command that overwrites the key takes its place.
-// The caller passes each key's outcome to done.
+// awaitDeletesFor is AwaitDeletes before a write. overwrites means that the write is unconditional, like SET. If the
+// ACL denies a pending deletion, such a write goes ahead and replaces the deletion, because it removes the old value
+// too. The caller passes each write's outcome to done.
 func (p *Pending) awaitDeletesFor(ctx context.Context, overwrites bool, keys ...string) (failures []error, done func(key string, err error)) {
 	if failures = p.AwaitDeletes(ctx, keys...); failures == nil || !overwrites {
 		return failures, func(string, error) {}
@@ -143,7 +155,11 @@ func (p *Pending) deliver(ctx context.Context, due []deletion) []error {
 	keys, announced := make([]string, 0, len(due)), []string(nil)
 	indexes := make(map[string][]int, len(due))
 	for i, key := range found {
-		if failures[i] != nil || len(u.due(due[i].name)) == 0 { // another caller has delivered it, and may have written the key since
+		// Skip a deletion that is no longer pending. Otherwise:
+		//  1. This call takes a snapshot of the pending deletion of k.
+		//  2. A writer delivers the same deletion, and then sets k.
+		//  3. This call deletes the new value.
+		if failures[i] != nil || len(u.due(due[i].name)) == 0 {
 			continue
 		}
 		if indexes[key] == nil {

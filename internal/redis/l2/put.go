@@ -15,7 +15,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// script returns a command that runs a Lua script. It adds the permissions that the script needs to an ACL error, because Redis does not name them.
+// script returns a command that runs a Lua script. It adds the permissions that the script needs to an ACL error,
+// because Redis does not name them.
 func script(s *rueidis.Lua, permissions, key string, args ...string) command {
 	return scriptOn(s, permissions, []string{key}, args)
 }
@@ -31,7 +32,7 @@ func scriptOn(s *rueidis.Lua, permissions string, keys, args []string) command {
 	}
 }
 
-// milliseconds formats a TTL for a script. Only a TTL that is not positive becomes 0.
+// milliseconds formats a TTL for a script. A positive TTL is at least 1, because the scripts take 0 to mean a deletion.
 func milliseconds(ttl time.Duration) string {
 	if ttl <= 0 {
 		return "0"
@@ -39,7 +40,12 @@ func milliseconds(ttl time.Duration) string {
 	return strconv.FormatInt(max(ttl.Milliseconds(), 1), 10)
 }
 
-// Put stores a value; for late see keyWrite. It is not retried, because a second attempt might undo another node's later write.
+// Put stores a value. If the caller leaves before the reply, late receives the outcome. Put is not retried after a lost
+// reply. Otherwise:
+//
+//  1. Redis executes this node's SET, and the reply is lost.
+//  2. Another node writes a newer value.
+//  3. The retry overwrites that value with the older one.
 func (r *Store) Put(ctx context.Context, key string, data []byte, ttl time.Duration, late func(error)) error {
 	set := func(ctx context.Context, redis rueidis.Client) (bool, error) {
 		return true, redis.Do(ctx, redis.B().Set().Key(key).Value(rueidis.BinaryString(data)).Px(ttl).Build()).Error()
@@ -48,7 +54,7 @@ func (r *Store) Put(ctx context.Context, key string, data []byte, ttl time.Durat
 	return err
 }
 
-// A Setting is what setMany stores under a key. A TTL of 0 deletes the key.
+// A Setting is a value to store and its TTL. A TTL of 0 deletes the key.
 type Setting struct {
 	Data []byte
 	TTL  time.Duration
@@ -64,7 +70,8 @@ func (r *Store) setMany(ctx context.Context, keys []string, values []Setting) []
 	}), rueidis.RedisResult.Error)
 }
 
-// PutMany stores values after their lag tombstones, and returns one result per key. A shard that fails holds up no other.
+// PutMany writes the tombstones that SourceLag needs, and then stores the values. It writes to all servers in parallel,
+// so that a failed server delays no other. It returns one result per key.
 func (r *Store) PutMany(ctx context.Context, keys []string, values []Setting) []error {
 	results := make([]error, len(keys))
 	_ = servers.Split(keys, r.Servers.Owners(keys), func(_ *servers.Server, indexes []int, own []string) error {
@@ -82,7 +89,8 @@ func (r *Store) PutMany(ctx context.Context, keys []string, values []Setting) []
 	return results
 }
 
-// setManyAfter is setMany after the pending deletions of the keys.
+// setManyAfter completes the pending deletions of the keys, and then calls setMany for each key where that has
+// succeeded.
 func (r *Store) setManyAfter(ctx context.Context, keys []string, values []Setting) []error {
 	failures, done := r.Pending.awaitDeletesFor(ctx, true, keys...)
 	if failures == nil {
@@ -112,7 +120,8 @@ func (r *Store) Touch(ctx context.Context, key string, ttl time.Duration) (touch
 // deniedRenewalLogGap is how often the log says that RenewGenerations lacks its permissions.
 const deniedRenewalLogGap = 10 * time.Minute
 
-// RenewGenerations is Touch for the generations of tags, in as few round trips as their number allows.
+// RenewGenerations extends the TTL of the keys that hold the generations of tags, in as few round trips as possible. If
+// a generation expired, all items with that tag would be loaded again.
 func (r *Store) RenewGenerations(ctx context.Context, keys []string, ttl time.Duration) (renewed []bool) {
 	touch := func(redis rueidis.Client, i int) rueidis.Completed {
 		return redis.B().Eval().Script(lua.Touch).Numkeys(1).Key(keys[i]).Arg(ReservedPrefix, milliseconds(ttl)).Build()
@@ -127,8 +136,9 @@ func (r *Store) RenewGenerations(ctx context.Context, keys []string, ttl time.Du
 	})
 }
 
-// each sends one command per key, in batches per server, and returns the results in the order of the keys. command gets the key's index.
-// With waitForPrimary, it waits while the address leads to no primary. Leases do not wait, because a load can go on without one.
+// each sends one command per key, in batches per server, and returns the results in the order of the keys. command gets
+// the key's index. With waitForPrimary, each waits during a failover until the address leads to a primary. Commands for
+// leases do not wait, because a load can go on without a lease.
 func (r *Store) each(ctx context.Context, waitForPrimary bool, operation string, keys []string, command func(rueidis.Client, int) rueidis.Completed) []rueidis.RedisResult {
 	results := make([]rueidis.RedisResult, len(keys))
 	_ = servers.Split(keys, r.Servers.Owners(keys), func(s *servers.Server, indexes []int, _ []string) error {

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// The pause between passes doubles from firstPause to lastPause.
+	// The pause between two passes of the redelivery loop over its queue doubles from firstPause to lastPause.
 	firstPause   = 20 * time.Millisecond
 	lastPause    = 500 * time.Millisecond
 	blockedPause = time.Second // replaces lastPause while Redis refuses the deletions
@@ -26,8 +26,8 @@ const (
 	// deniedPause is how long a deletion is skipped after an ACL error: see readyKeys.
 	deniedPause = 30 * time.Second
 
-	// longQueue is the length from which a new key no longer ends the pause. While one shard is down, each pass visits
-	// all keys, so a pass for each new key would take quadratic time.
+	// longQueue is the queue length from which a new key does not wake the redelivery loop. While one server is down,
+	// each pass visits all keys, so a pass for each new key would take quadratic time.
 	longQueue = 10_000
 )
 
@@ -44,24 +44,25 @@ func (u *Undelivered) start() {
 	go u.run(ctx, u.wake, u.ended)
 }
 
-// Wake ends the pause before the next pass. Call it when a server is reachable again.
+// Wake makes the redelivery loop retry at once. Call it when a server is reachable again.
 func (u *Undelivered) Wake() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.wake.Give()
 }
 
-// run makes passes over the queue until it is empty.
+// run is the redelivery loop. It makes passes over the queue of pending invalidations, with backoff, until the queue is
+// empty.
 func (u *Undelivered) run(ctx context.Context, wake <-chan struct{}, ended chan<- struct{}) {
 	defer close(ended)
 	var attempts []chan struct{}
 	for backoff := (background.Backoff{Min: firstPause}); ; {
-		last := u.IsClosing() // nothing is queued after the start of this pass
+		last := u.IsClosing() // once Close has begun, this pass sees everything that will be queued
 		attempts = append(attempts, u.takeAttempts()...)
 		progress, blocked, err := u.send(forAttempts(ctx, attempts))
 		u.logLoss()
 		if err != nil && ctx.Err() == nil && !u.warned && u.log.Allow(time.Second) {
-			u.warned = true // the error that queued a deletion is not logged: it may only say that the caller left
+			u.warned = true // log this error, not the one that queued the key: that may only be a cancellation
 			u.store.Warn(context.Background(), "nearcache: invalidations are pending: they are delivered when Redis accepts them", err)
 		}
 		u.mu.Lock()
@@ -91,7 +92,8 @@ func (u *Undelivered) run(ctx context.Context, wake <-chan struct{}, ended chan<
 	}
 }
 
-// skips reports whether a pass leaves out what the ACL has denied at that time.
+// skips reports whether a pass should leave out a deletion that the ACL last denied at the given time. During Close,
+// nothing is left out.
 func (u *Undelivered) skips(denied time.Time) bool {
 	return !denied.IsZero() && !u.IsClosing() && time.Since(denied) < deniedPause
 }
@@ -99,13 +101,13 @@ func (u *Undelivered) skips(denied time.Time) bool {
 // readyKeys yields the keys that a pass sends, in batches, which may be empty. It holds the lock only while it collects
 // one batch. A key that is queued meanwhile may be left to the next pass.
 //
-// Of the recently denied keys it yields one per cache. That is enough to notice a new permission, and complete then
-// makes all of them ready.
+// Of the keys that the ACL has recently denied, readyKeys yields only one per cache. That is enough to notice a new
+// permission, and the method complete then makes all of them ready.
 func (u *Undelivered) readyKeys(yield func([]deletion) bool) {
 	var batch []deletion
 	visited, tried := 0, make(map[string]bool)
 	u.mu.Lock()
-	for name, p := range u.keys { // a map may change between the steps of a range
+	for name, p := range u.keys { // the map may change while the lock is released, which range allows
 		ready := true
 		if u.skips(p.denied) {
 			cache := u.store.Caches.PrefixOf(name)
@@ -128,7 +130,8 @@ func (u *Undelivered) readyKeys(yield func([]deletion) bool) {
 	yield(batch)
 }
 
-// readyPrefixes returns the versions of the prefixes that a pass sends, and the ACL error for which it skips one.
+// readyPrefixes returns the pending prefixes that a pass should delete, with their versions. If it skips a prefix that
+// the ACL has recently denied, it also returns that error.
 func (u *Undelivered) readyPrefixes() (versions map[string]int, denied error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -142,7 +145,8 @@ func (u *Undelivered) readyPrefixes() (versions map[string]int, denied error) {
 	return versions, denied
 }
 
-// deletePending is one pass against Redis. It reports whether Redis accepted anything, the value for Undelivered.blocked, and the last error.
+// deletePending makes one attempt to send all pending deletions to Redis. progress is true if Redis accepted any.
+// blocked is set if only ACL errors remain, which a retry will not cure. failure is the last error.
 func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked, failure error) {
 	r := u.store
 	prefixes, blocked := u.readyPrefixes()
@@ -170,7 +174,7 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 	for prefix, version := range prefixes {
 		switch err := r.Scanner.EmptyPrefix(ctx, prefix, version); {
 		case err == nil:
-			_ = r.Swept(ctx) // it is queued after a failure
+			_ = r.Swept(ctx) // a failed announcement is queued
 			u.CompletePrefix(prefix, version)
 			progress = true
 		case reply.IsDenied(err):
@@ -183,7 +187,7 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 	return progress, blocked, failure
 }
 
-// removeMarkers deletes the pending markers that are still in Redis, and reports whether it dequeued any.
+// removeMarkers removes the queued leases and locks that nobody holds from Redis, and reports whether it dequeued any.
 func (u *Undelivered) removeMarkers(ctx context.Context) (progress bool) {
 	var removals []Replacement
 	u.mu.Lock()
@@ -218,17 +222,18 @@ func (u *Undelivered) hasMarkers() bool {
 	return len(u.markers) > 0
 }
 
-// stopIfEmpty reports whether the queue is empty. The loop must then end, because start no longer tracks it.
+// stopIfEmpty reports whether the queue is empty, and if so records that the redelivery loop has ended. The loop must
+// then return, because the next queued key starts a new loop.
 func (u *Undelivered) stopIfEmpty() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if len(u.keys)+len(u.prefixes)+len(u.markers) == 0 && u.warned {
 		after := time.Since(u.since)
 		u.warned = false
-		u.mu.Unlock() // see logLoss
+		u.mu.Unlock() // a log handler may call Stats, which takes the lock
 		u.store.Logger.Info("nearcache: all pending invalidations are delivered",
 			slog.Uint64("delivered_total", u.delivered.Load()), slog.Duration("after", after),
-			slog.Uint64("delivered since Open", u.delivered.Load())) // for older log queries
+			slog.Uint64("delivered since Open", u.delivered.Load())) // an older name, kept for users' log queries
 		u.mu.Lock()
 	}
 	if len(u.keys)+len(u.prefixes)+len(u.markers) > 0 {
@@ -247,8 +252,9 @@ func (u *Undelivered) IsClosing() bool { return u.closing.Load() }
 // namedKeys is how many pending keys the error of Close names.
 const namedKeys = 10
 
-// Close waits until the queue is empty or ctx ends, and returns an error that lists what is left. Everything gets one
-// attempt even after ctx has ended, and denied deletions get no more. Nothing is awaited beyond the end of grace.
+// Close waits until the pending invalidations are delivered or ctx ends, and returns an error that lists the rest.
+// Every invalidation gets one attempt even after ctx has ended. Deletions that the ACL denies get only that attempt.
+// Close never waits beyond the end of grace.
 func (u *Undelivered) Close(ctx, grace context.Context) error {
 	u.mu.Lock()
 	u.closing.Store(true)
@@ -263,7 +269,7 @@ func (u *Undelivered) Close(ctx, grace context.Context) error {
 		attempt.Wait(ctx)
 		u.warnOfEndlessClose(ctx)
 	}
-	_ = background.Wait(ctx, ended) // the queue shows what is left
+	_ = background.Wait(ctx, ended) // the error is reported below, if anything is left
 	attempt.Wait(grace)
 	if u.hasMarkers() {
 		_ = background.Wait(grace, ended)
@@ -292,7 +298,8 @@ func (u *Undelivered) Close(ctx, grace context.Context) error {
 		left, subject, examples, cmp.Or(background.Cause(ctx), u.blocked))
 }
 
-// warnOfEndlessClose logs that Close goes on waiting after an attempt has failed. Close does not wait for denied deletions.
+// warnOfEndlessClose warns that a Close without a deadline will block until Redis or the bus is back. It logs nothing
+// for deletions that the ACL denies, because Close does not wait for those.
 func (u *Undelivered) warnOfEndlessClose(ctx context.Context) {
 	u.mu.Lock()
 	left, denied := len(u.keys)+len(u.prefixes), u.blocked != nil

@@ -11,20 +11,23 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// Registrations adds and ends entries of Redis's tracking table, under per-key tracking.
+// Registrations adds and removes entries of Redis's tracking table, under per-key tracking. Such an entry, a
+// registration, makes Redis push the key's next change.
 //
-// Redis ends a registration only when its key changes. An existing key changes at the latest when it expires or is
-// evicted. So a reader that has registered an absent key must write that key, or call End.
+// Redis removes a registration only when its key changes. An existing key changes at the latest when it expires or is
+// evicted, but the registration of a missing key could use memory forever. So a reader that has registered a missing
+// key must write that key, or call End.
 type Registrations struct {
 	store *Store
 
 	mu      sync.Mutex
-	queued  []string // by End
+	queued  []string // the keys that End has queued for Flush
 	sending bool
 }
 
-// Add makes Redis push the next change of keys that probably exist. It returns the epoch of each registration.
-// That is 0 after a failure, and for an absent key, whose deletion Redis would not push.
+// Add makes Redis push the next change of keys that probably exist. For each key it returns the epoch of L1 in which
+// the registration is valid. The epoch is 0 after a failure, and for a missing key, whose deletion Redis would not
+// push.
 func (g *Registrations) Add(ctx context.Context, keys []string) (epochs []uint64) {
 	ctx = send.Registering(ctx, send.AllKeys)
 	epochs = make([]uint64, len(keys))
@@ -49,7 +52,8 @@ func (g *Registrations) Add(ctx context.Context, keys []string) (epochs []uint64
 	return epochs
 }
 
-// End ends all registrations of an absent key, in the background. Without per-key tracking it does nothing.
+// End removes a missing key from Redis's tracking table, by setting and deleting the key in the background. Without
+// per-key tracking it does nothing.
 func (g *Registrations) End(key string) {
 	if !g.store.Servers.Capabilities().RegistersKeys {
 		return
@@ -58,7 +62,7 @@ func (g *Registrations) End(key string) {
 	defer g.mu.Unlock()
 	g.queued = append(g.queued, key)
 	work := g.store.Work
-	if g.sending || !work.Begin() { // a closing node calls Flush
+	if g.sending || !work.Begin() { // Begin fails during Close, which calls Flush itself
 		return
 	}
 	g.sending = true
@@ -68,7 +72,8 @@ func (g *Registrations) End(key string) {
 	}()
 }
 
-// Flush sends what End has queued. Each key gets one attempt, because a failure costs only memory.
+// Flush sends the removals that End has queued. Each key gets one attempt, because a failure only wastes memory in
+// Redis.
 func (g *Registrations) Flush(ctx context.Context) {
 	for keys := g.take(); len(keys) > 0; keys = g.take() {
 		_ = servers.Split(keys, g.store.Servers.Owners(keys), func(s *servers.Server, _ []int, part []string) error {

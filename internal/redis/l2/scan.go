@@ -33,14 +33,16 @@ func (sc *Scanner) unlink(ctx context.Context, keys []string) (removed int64, er
 	return removed, err
 }
 
-// EmptyPrefix deletes the keys under a prefix on all servers. The caller then calls Swept.
-// It resumes the earlier attempts for that version of the pending prefix.
+// EmptyPrefix deletes the keys under a pending prefix on all servers, except tombstones and locks. It skips the slots
+// that earlier attempts have finished. version comes from Undelivered.BeginPrefix. After success, the caller calls
+// Swept.
 func (sc *Scanner) EmptyPrefix(ctx context.Context, prefix string, version int) error {
 	if !sc.store.hasRedis() {
 		return nil
 	}
 	emptied := func(p string) bool { return strings.HasPrefix(prefix, p) || strings.HasPrefix(p, prefix) }
-	// Tombstones drop the last good values of all nodes, so a resumed attempt writes them only if it reaches new slots.
+	// The tombstones make all nodes drop the values that FailSafe keeps. So a retry writes them only once it has a
+	// batch to delete, and not on every attempt while a server is down.
 	markBefore := sync.OnceValue(func() error { return sc.store.Tombstones.WriteForPrefixes(ctx, emptied) })
 	sweep := Sweep{Prefix: prefix, Covered: sc.store.Undelivered.sweptSlots(prefix), Delete: func(batch Batch) error {
 		if err := markBefore(); err != nil {
@@ -68,7 +70,7 @@ func (sc *Scanner) unlinkChosen(ctx context.Context, batch Batch, chosen func(ke
 	keys := lists.Filter(batch.Keys, chosen)
 	defer sc.store.Undelivered.BeginDelete(keys)()
 	_, err := batch.Unlink(ctx, slices.DeleteFunc(slices.Clone(keys), sc.store.Undelivered.isDone))
-	_ = sc.store.Announce(ctx, keys) // it is queued after a failure
+	_ = sc.store.Announce(ctx, keys) // a failed announcement is queued
 	return err
 }
 
@@ -77,19 +79,20 @@ const batchKeys = 500
 
 var globEscapes = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`)
 
-// Limits of a listing.
+// Limits of Scanner.List. A step is one SCAN, or one pipeline of CLUSTER GETKEYSINSLOT.
 const (
-	stepTime    = 3 * time.Millisecond // for which one SCAN should hold Redis
-	minStepKeys = 2000                 // about a millisecond; a noisy network keeps the step there
+	stepTime    = 3 * time.Millisecond // how long one SCAN should occupy Redis
+	minStepKeys = 2000                 // the smallest COUNT, about 1 ms; network jitter keeps COUNT here
 	maxStepKeys = 20_000
 
-	maxListedSlots = 256 // SCAN is cheaper for more slots
+	maxListedSlots = 256 // for more slots, SCAN is cheaper than CLUSTER GETKEYSINSLOT
 	slotsPerStep   = 8
 	maxSlotKeys    = 1000 // CLUSTER GETKEYSINSLOT has no cursor, so a larger slot needs SCAN
 )
 
-// List calls do for each batch of a server's keys under a prefix, until do returns an error. It lists at least the keys in the given
-// slots, and may repeat some. It misses keys that move: see Sweep. walked means that it has used SCAN, which visits all keys of the server.
+// List calls do for each batch of a server's keys under a prefix, until do returns an error. It lists at least the keys
+// in the given slots, and may repeat some. It misses keys that migrate meanwhile: see Sweep. walked is true if List has
+// used SCAN, which visits all keys of the server.
 func (sc *Scanner) List(ctx context.Context, s *servers.Server, prefix string, slots *topology.SlotSet, do func(keys []string) error) (walked bool, err error) {
 	if sc.store.Servers.Slotted() {
 		if listed, err := listSlots(ctx, s, prefix, slots, do); listed || err != nil {
@@ -109,20 +112,22 @@ func (sc *Scanner) List(ctx context.Context, s *servers.Server, prefix string, s
 	}
 }
 
-// A scanPace chooses the COUNT of each SCAN. The shortest round trip stands for the network, and the rest of a round trip for Redis.
+// A scanPace chooses the COUNT of each SCAN, so that one SCAN occupies Redis for about stepTime. It takes the shortest
+// round trip as the network's latency, and the rest of each round trip as Redis's time.
 type scanPace struct {
 	keys     int64
 	shortest time.Duration
 }
 
-// adapt at most doubles or halves the step.
+// adapt sets the next COUNT from the duration of the last SCAN. It at most doubles or halves the COUNT.
 func (p *scanPace) adapt(took time.Duration) {
 	p.shortest = min(p.shortest, took)
 	fitting := p.keys * int64(stepTime) / int64(max(took-p.shortest, 1))
 	p.keys = min(max(fitting, p.keys/2, minStepKeys), 2*p.keys, maxStepKeys)
 }
 
-// listSlots lists a few small slots without SCAN. It reports false if there are more, or if Redis refuses the command.
+// listSlots lists the keys of a few small slots with CLUSTER GETKEYSINSLOT, which avoids a SCAN of the whole server. It
+// reports false if the slots are too many or too large, or if Redis refuses the command.
 func listSlots(ctx context.Context, s *servers.Server, prefix string, slots *topology.SlotSet, do func(keys []string) error) (listed bool, err error) {
 	var numbers []int64
 	for slot := range tracking.Slots {

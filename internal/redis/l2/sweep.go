@@ -19,21 +19,27 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A Sweep deletes the keys under a prefix, wherever they move meanwhile.
+// A Sweep scans for the keys under a prefix and deletes them, even during a resharding or a failover. One SCAN of each
+// server would miss keys:
 //
-// SCAN covers only the keys that stay on one server process. So a sweep runs in passes, and surveys the servers before and after each.
-// A pass scans the owners of slots, and then the importers: a migrating key that the owner's scan misses is on the importer by then.
-// The pass covers each slot that has the same owner and importer in both surveys. The next pass takes the other slots.
+//  1. The scan of server B ends.
+//  2. k migrates from server A to B.
+//  3. The scan of A reaches the place of k, and k survives.
+//
+// So a Sweep runs in passes, and asks all servers for their slots (a survey) before and after each pass. A pass scans
+// the owners of slots first, and then the servers that import slots. A migrating key that the owner's scan misses is on
+// the importer by then. A slot is done if it has the same owner and importer in both surveys. The next pass takes the
+// other slots.
 type Sweep struct {
 	Prefix   string
 	Delete   func(Batch) error // an error ends the scan of the batch's server
 	Serial   bool              // Delete runs on the caller's goroutine; otherwise all servers are scanned at once
-	Deadline time.Time         // unless zero, the sweep stops then, after at least one batch of each unfinished server
-	Covered  topology.SlotSet  // the slots that need no scan; the sweep adds to them, also before an error
-	Cursors  Cursors           // where the sweep has stopped, also after an error; nil at the start
+	Deadline time.Time         // if set, stop then, but after at least one batch of each unfinished server
+	Covered  topology.SlotSet  // the slots that are done; Scanner.Sweep adds to them, even if it fails
+	Cursors  Cursors           // where to resume, also after an error; nil at the start
 }
 
-// A Batch is some of the keys that a sweep has found.
+// A Batch is the keys that one SCAN of a Sweep has found.
 type Batch struct {
 	Keys []string
 	More bool // the server has further batches
@@ -42,15 +48,15 @@ type Batch struct {
 	Unlink func(ctx context.Context, keys []string) (removed int64, err error)
 }
 
-// Cursors are the positions of a pass, by the run ID of each server. A SCAN cursor is valid only in the process that issued it.
-// Relays of all releases store them as JSON, and resume each other's sweeps.
+// Cursors hold the SCAN position on each server, by run ID, because a cursor is valid only in the process that issued
+// it. The outbox relay stores Cursors as JSON, and a node of any release may resume from them, so keep the format.
 type Cursors map[string]Cursor
 
 // A Cursor is the position of a scan of one server.
 type Cursor struct {
 	Next uint64 `json:"next"`
 	Done bool   `json:"done,omitempty"`
-	Pass *pass  `json:"pass,omitempty"` // only under passName; older releases drop it
+	Pass *pass  `json:"pass,omitempty"` // set only in the entry named passName; older releases drop it
 }
 
 const (
@@ -59,17 +65,19 @@ const (
 )
 
 type pass struct {
-	Layout  topology.Layout  `json:"layout"`  // at its start
-	Moved   topology.SlotSet `json:"moved"`   // since its start
-	Covered topology.SlotSet `json:"covered"` // by earlier passes
+	Layout  topology.Layout  `json:"layout"`  // which server held which slots when the pass began
+	Moved   topology.SlotSet `json:"moved"`   // the slots that have moved since the pass began
+	Covered topology.SlotSet `json:"covered"` // the slots that earlier passes have finished
 }
 
-// maxPasses limits one call. Later passes are short, so a resharding seldom catches the same slot twice.
+// maxPasses limits the passes of one call of Scanner.Sweep. A later pass covers only the slots that have moved, so a
+// resharding seldom disturbs the same slot twice.
 const maxPasses = 6
 
 var errUnsettled = errors.New("slots or primaries kept moving, so some keys may be left")
 
-// Sweep runs or resumes a sweep. It is done once it has covered every key that existed at its start. Without a deadline, it is done or fails.
+// Sweep runs or resumes the deletion that w describes. done is true once every key that existed at the start has been
+// passed to w.Delete. Without w.Deadline, Sweep either finishes or returns an error.
 func (sc *Scanner) Sweep(ctx context.Context, w *Sweep) (done bool, err error) {
 	survey := sc.survey(ctx, w)
 	defer func() { survey.Close(ctx) }()
@@ -78,7 +86,9 @@ func (sc *Scanner) Sweep(ctx context.Context, w *Sweep) (done bool, err error) {
 	}
 	p := w.Cursors[passName].Pass
 	if p == nil {
-		if w.Cursors == nil || sc.store.Servers.Slotted() { // slots may have moved behind the cursors of an older release
+		// Cursors without a pass come from an older release. In a cluster, start over, because slots may have moved
+		// since they were stored.
+		if w.Cursors == nil || sc.store.Servers.Slotted() {
 			w.Cursors = Cursors{}
 		}
 		p = &pass{Layout: survey.Layout, Covered: w.Covered}
@@ -118,7 +128,8 @@ func (sc *Scanner) Sweep(ctx context.Context, w *Sweep) (done bool, err error) {
 	}
 }
 
-// survey probes under a tracked prefix if the sweep's is wider, because the user's ACL may allow only the tracked one.
+// survey asks all servers which slots they hold, which may need test keys. If w.Prefix is wider than a tracked prefix,
+// the test keys go under the tracked prefix, because the ACL may allow only that one.
 func (sc *Scanner) survey(ctx context.Context, w *Sweep) *servers.Survey {
 	prefix := w.Prefix
 	for _, tracked := range sc.store.Servers.Tracked() {
@@ -131,7 +142,8 @@ func (sc *Scanner) survey(ctx context.Context, w *Sweep) *servers.Survey {
 
 func (w *Sweep) expired() bool { return !w.Deadline.IsZero() && !time.Now().Before(w.Deadline) }
 
-// scanHolders advances the scans of a pass on the owners or on the importers. It skips a server that has gone, whose slots count as moved.
+// scanHolders continues a pass's scan on each server that owns slots or, with imports, on each server that imports
+// slots. It skips a server that has disappeared, whose slots count as moved.
 func (sc *Scanner) scanHolders(ctx context.Context, w *Sweep, p *pass, survey *servers.Survey, imports bool) (done bool, err error) {
 	var mu sync.Mutex
 	done = true
@@ -184,7 +196,8 @@ func (w *Sweep) scan(ctx context.Context, s *servers.Server, at Cursor, slots *t
 	return at, nil
 }
 
-// unlinkImported is unlink on the server that imports the keys. Their owner does not redirect there after it has failed over or given up the migration.
+// unlinkImported deletes keys directly on the server that imports their slot, with ASKING. Going through the slot's
+// owner is unsafe: after a failover or an aborted migration, the owner no longer redirects to the importer.
 func (sc *Scanner) unlinkImported(ctx context.Context, s *servers.Server, keys []string) (removed int64, err error) {
 	if len(keys) == 0 {
 		return 0, nil
@@ -197,7 +210,8 @@ func (sc *Scanner) unlinkImported(ctx context.Context, s *servers.Server, keys [
 	}
 	err = s.Send.RoundTrip(ctx, "PIPELINE UNLINK", len(commands), func(ctx context.Context) (failure error) {
 		for i, result := range redis.DoMulti(ctx, commands...) {
-			if err := result.Error(); !reply.Is(err, reply.Moved, reply.Ask) { // after a redirection, the next survey finds the slot moved
+			// A redirection is no failure: the next survey finds that the slot has moved, and scans it again.
+			if err := result.Error(); !reply.Is(err, reply.Moved, reply.Ask) {
 				failure = cmp.Or(failure, err)
 			}
 			if n, _ := result.AsInt64(); i%2 == 1 {

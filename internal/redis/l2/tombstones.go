@@ -20,22 +20,33 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// Tombstones writes and reads tombstones, the companion keys that record a deletion for a while:
+// Tombstones writes and reads tombstones: short-lived keys that record the deletion of an item. There are two kinds.
 //
-//   - The lag tombstone serves Config.SourceLag. Its TTL is SourceLag plus the TTL of a lease. It therefore outlives the lease of any load
-//     that began within SourceLag of the deletion, and lua.Replace does not store the result of such a load. A write sets it too: see WriteLag.
-//   - The gone tombstone serves Config.FailSafe. A node that was disconnected during the deletion checks it before serving a last good
-//     value: see LastDeletions.
+// The lag tombstone serves Config.SourceLag. It prevents this race:
 //
-// Connected nodes drop their last good values at once, because Redis pushes the deletion of a note that is deleted with the key.
-// A tombstone cannot do that job, because Redis also pushes its expiry.
+//  1. A writer commits a row, and deletes the key.
+//  2. A loader takes a lease, and reads the old row from a lagging database replica.
+//  3. The lease is intact, so the old row is stored.
+//
+// The lag tombstone's TTL is SourceLag plus the TTL of a lease. It therefore outlives the lease of any load that began
+// within SourceLag of the deletion, and lua.Replace does not store such a load. A write sets it too: see WriteLag.
+//
+// The gone tombstone serves Config.FailSafe. It prevents this race:
+//
+//  1. A node keeps an item's last good value, and loses its tracking connection.
+//  2. Another node deletes the item.
+//  3. The first node's loader fails, and FailSafe serves the deleted value.
+//
+// So that node reads the gone tombstone first: see LastDeletions. Connected nodes drop their last good values at once,
+// because a deletion also sets and deletes a note key, which Redis pushes. The tombstone's own push cannot do that job,
+// because Redis also pushes its expiry.
 type Tombstones struct {
 	store      *Store
 	refusalLog ratelimit.Limit
 	logged     loggedTTLs
 }
 
-// The suffixes of companion keys.
+// The suffixes of companion keys, which belong to an item's key: its two tombstones, its note, and a key for probes.
 const (
 	lagSuffix   = ReservedPrefix + "lag"
 	GoneSuffix  = ReservedPrefix + "gone"
@@ -43,7 +54,8 @@ const (
 	ProbeSuffix = ReservedPrefix + "probe" // never written: see send.Client.RecheckRefusals
 )
 
-// EveryKey ends the name of a whole cache's tombstone or note: prefix, suffix, EveryKey. It means that all keys under the prefix were deleted.
+// EveryKey ends the name of a tombstone or note for a whole cache, which is prefix + suffix + EveryKey. Such a key
+// means that all keys under the prefix were deleted.
 const EveryKey = "*"
 
 // IsTombstone reports whether a key is a tombstone or a Lock, which must survive the deletion of its prefix.
@@ -51,11 +63,12 @@ func IsTombstone(key string) bool {
 	return strings.Contains(key, lagSuffix) || strings.Contains(key, GoneSuffix)
 }
 
-// noteTTL is the TTL of a note, in case its deletion fails.
+// noteTTL is the TTL of a note key. A note is deleted right after it is set, so the TTL matters only if that fails.
 const noteTTL = time.Minute
 
-// CompanionKey returns the name of a key that belongs to another. The name shares the key's cluster slot and prefix, so the same
-// scripts, ACL rules and tracking connections cover it. The suffix has no braces.
+// CompanionKey returns the name of a helper key, such as a tombstone, for an item's key. The name shares the key's
+// cluster slot and prefix, so the same scripts, ACL rules and tracking connections cover it. The suffix must have no
+// braces.
 func CompanionKey(key, suffix string) string {
 	name := tombstoneKey(key, suffix)
 	if slot := tracking.Slot(key); strings.ContainsAny(key, "{}") && tracking.Slot(name) != slot {
@@ -64,8 +77,8 @@ func CompanionKey(key, suffix string) string {
 	return name
 }
 
-// tombstoneKey returns the name of a key's tombstone or note, as all releases and lua.Replace compute it. It differs from CompanionKey
-// only for a key with a brace but no hash tag, whose tombstone is in another slot.
+// tombstoneKey returns the name of a key's tombstone or note, as all releases and lua.Replace compute it. It differs
+// from CompanionKey only for a key with a brace but no hash tag, whose tombstone is in another slot.
 func tombstoneKey(key, suffix string) string {
 	if keyslot.HasHashTag(key) {
 		return key + suffix
@@ -73,7 +86,8 @@ func tombstoneKey(key, suffix string) string {
 	return key + suffix + "{" + key + "}"
 }
 
-// secondLagTombstone returns the lag tombstone that lua.Replace can reach in a cluster if it cannot reach the usual one. Otherwise it returns nil.
+// secondLagTombstone returns an extra lag tombstone for a key that has a brace but no hash tag, and nil for any other
+// key. The usual tombstone of such a key is in another cluster slot, which lua.Replace cannot read.
 func secondLagTombstone(key string) []string {
 	if !strings.ContainsAny(key, "{}") {
 		return nil
@@ -88,8 +102,8 @@ func secondLagTombstone(key string) []string {
 type tombstoneBatch struct {
 	names  []string
 	values []Setting
-	goneOf map[int]string // the key of each gone tombstone, by its index
-	ttls   []ttlEntry     // of the gone tombstones, without duplicates
+	goneOf map[int]string // by index in names: the item's key, for each gone tombstone
+	ttls   []ttlEntry     // the TTLs of the gone tombstones, for the TTL log; no duplicates
 }
 
 // noteGone records that the batch has a gone tombstone for a key of the cache with the given prefix.
@@ -104,10 +118,11 @@ func (m *tombstoneBatch) add(name string, ttl time.Duration) {
 	m.values = append(m.values, Setting{Data: strconv.AppendInt(nil, ttl.Milliseconds(), 10), TTL: ttl})
 }
 
-// write sets a batch, and returns the errors.
+// write sets a batch of tombstones and notes, and returns the errors.
 //
-// A full Redis accepts deletions but no SET, so a script writes what it has refused. That exceeds maxmemory. To limit the excess, one
-// tombstone for a whole cache replaces the long-lived gone tombstones of its keys, and its entry in the TTL log.
+// A Redis at maxmemory accepts deletions but refuses SET, so lua.SetTombstone writes the refused keys anyway, beyond
+// maxmemory. To limit the excess, one tombstone for the whole cache then replaces the long-lived gone tombstones of
+// single keys. It also replaces a refused entry of the TTL log.
 func (t *Tombstones) write(ctx context.Context, m *tombstoneBatch) (failures []error) {
 	var again []string
 	var ttls map[string]time.Duration
@@ -138,8 +153,9 @@ func (t *Tombstones) write(ctx context.Context, m *tombstoneBatch) (failures []e
 	}), rueidis.RedisResult.Error)...)
 }
 
-// setAndLog sets a batch, and writes the TTL logs in the same round trip. It returns the results of the batch, and the
-// entries that a full Redis has refused. A user who may not run scripts must still be able to delete.
+// setAndLog sets a batch of tombstones, and writes the TTL logs (ttl_log.go) in the same round trip. It returns the
+// results of the batch, and the log entries that a full Redis has refused. It ignores other errors of the log, because
+// a user who may not run scripts must still be able to delete.
 func (t *Tombstones) setAndLog(
 	ctx context.Context, m *tombstoneBatch,
 ) (results []rueidis.RedisResult, unlogged []ttlEntry) {
@@ -170,8 +186,12 @@ func (t *Tombstones) addLag(m *tombstoneBatch, key string, lag time.Duration) {
 	}
 }
 
-// WriteLag sets the lag tombstones of keys that have changed in the source and are about to get their new values. Such a value does not
-// prevent every load: it may be of another version, expire or be evicted. WriteLag returns only network errors.
+// WriteLag sets the lag tombstones of keys that have changed in the database and are about to get their new values. It
+// returns only network errors. A write needs the tombstone as a deletion does. Otherwise:
+//
+//  1. Set stores the new value.
+//  2. The value expires or is evicted within SourceLag, or a release with another version ignores it.
+//  3. A loader reads the old row from a lagging database replica, and stores it.
 func (t *Tombstones) WriteLag(ctx context.Context, keys ...string) error {
 	var m tombstoneBatch
 	for _, key := range keys {
@@ -184,8 +204,9 @@ func (t *Tombstones) WriteLag(ctx context.Context, keys ...string) error {
 	return t.store.RunDetached(ctx, func(ctx context.Context) error { return t.writeOrWarn(ctx, &m) })
 }
 
-// WithinLag reports for each key whether a load that begins now may miss its last change. It is for refreshes, which have no lease
-// that lua.Replace could compare with the lag tombstone. A tombstone that cannot be read counts as present.
+// WithinLag reports for each key whether it changed less than SourceLag ago, so that a load that begins now may read
+// the old row. It is for refreshes, which have no lease that lua.Replace could compare with the lag tombstone. A
+// tombstone that cannot be read counts as present.
 func (t *Tombstones) WithinLag(ctx context.Context, keys []string, leaseTTL time.Duration) []bool {
 	names := lists.Map(keys, func(key string) string { return tombstoneKey(key, lagSuffix) })
 	replies := make([]Reply, len(names))
@@ -193,7 +214,7 @@ func (t *Tombstones) WithinLag(ctx context.Context, keys []string, leaseTTL time
 	return lists.Map(replies, func(tombstone Reply) bool { return tombstone.TTLErr != nil || tombstone.TTL > leaseTTL })
 }
 
-// LagEnd returns the instant before which a load may miss a key's last change.
+// LagEnd returns when SourceLag ends after a key's last change. A load that begins earlier may read the old row.
 func (t *Tombstones) LagEnd(ctx context.Context, key string, leaseTTL time.Duration) (localcache.Instant, error) {
 	tombstone := t.store.Fetch(ctx, tombstoneKey(key, lagSuffix))
 	if tombstone.State != Held {
@@ -202,7 +223,8 @@ func (t *Tombstones) LagEnd(ctx context.Context, key string, leaseTTL time.Durat
 	return localcache.Now().Add(tombstone.TTL - leaseTTL), tombstone.TTLErr
 }
 
-// writeOrWarn is write for tombstones whose refusal must not prevent the change. It returns the first network error.
+// writeOrWarn writes tombstones, and only logs those that Redis refuses, so that the write or deletion can go on. It
+// returns the first network error.
 func (t *Tombstones) writeOrWarn(ctx context.Context, m *tombstoneBatch) error {
 	for _, err := range t.write(ctx, m) {
 		if reply.IsError(err) {
@@ -214,8 +236,8 @@ func (t *Tombstones) writeOrWarn(ctx context.Context, m *tombstoneBatch) error {
 	return nil
 }
 
-// writeForKeys sets the tombstones of keys that are about to be deleted. It returns the keys, followed by the notes to delete with them.
-// gone is the minimum TTL of the gone tombstones, whatever the caches of this node need.
+// writeForKeys sets the tombstones of keys that are about to be deleted. It returns the keys, followed by the notes to
+// delete with them. gone is the minimum TTL of the gone tombstones, whatever the caches of this node need.
 func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.Duration) (withNotes []string, err error) {
 	var m tombstoneBatch
 	withNotes = slices.Clip(keys) // the first append copies the caller's slice
@@ -244,14 +266,16 @@ func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.
 	return withNotes, nil
 }
 
-// A Deletion is what the gone tombstones say about a key.
+// A Deletion says when a key was last deleted, according to its gone tombstones. FailSafe must not serve an older
+// value.
 type Deletion struct {
 	Until   localcache.Instant // the latest instant at which the key may have been deleted
-	Expired localcache.Instant // the same for a deletion whose tombstone has expired: see ttl_log.go
+	Expired localcache.Instant // the same for a deletion whose tombstone may have expired: see ttl_log.go
 	Unknown bool               // a tombstone could not be read, so there may be a later deletion
 }
 
-// LastDeletions reads the gone tombstones of the keys under a prefix, that of the prefix itself, and its TTL log.
+// LastDeletions returns when each key under a cache's prefix was last deleted. It reads the gone tombstones of the
+// keys, the tombstone of the whole cache, and the cache's TTL log.
 func (t *Tombstones) LastDeletions(ctx context.Context, prefix string, keys []string) []Deletion {
 	names := lists.Map(keys, func(key string) string { return tombstoneKey(prefix+key, GoneSuffix) })
 	names = append(names, prefix+GoneSuffix+EveryKey, ttlLogKey(prefix))
@@ -292,14 +316,18 @@ func (t *Tombstones) deletionOf(tombstone Reply) Deletion {
 	return Deletion{Until: deleted, Unknown: tombstone.TTLErr != nil}
 }
 
-// Emptied is a cache whose items may all have been deleted, with the TTLs of its tombstones.
+// Emptied describes a cache whose items may all have been deleted: its prefix, and the TTLs of its tombstones.
 type Emptied struct {
 	Prefix    string
 	Lag, Gone time.Duration
 }
 
-// WriteForPrefixes is writeForKeys for this node's caches with the chosen prefixes. Call it before and after deleting their keys,
-// because nodes may read the old values in between.
+// WriteForPrefixes writes the whole-cache tombstone and note for each of this node's caches whose prefix is chosen.
+// Call it both before and after deleting their keys. With only the first call:
+//
+//  1. The tombstone is written, and the scan begins.
+//  2. A node reads k, which is not deleted yet, and keeps it as a last good value.
+//  3. The scan deletes k. The kept value is newer than the tombstone, so FailSafe may serve it.
 func (t *Tombstones) WriteForPrefixes(ctx context.Context, chosen func(prefix string) bool) error {
 	var m tombstoneBatch
 	var notes []string
@@ -317,7 +345,7 @@ func (t *Tombstones) WriteForPrefixes(ctx context.Context, chosen func(prefix st
 		return err
 	}
 	err := firstNetworkError(t.store.DeleteEach(ctx, notes))
-	_ = t.store.Announce(ctx, notes) // it is queued after a failure
+	_ = t.store.Announce(ctx, notes) // a failed announcement is queued
 	return err
 }
 
@@ -337,13 +365,15 @@ func (t *Tombstones) warnRefused(err error) {
 	}
 }
 
-// A Note is a text with its own TTL. One key holds the notes of several writers.
+// A Note records which tags a writer has given an item, with its own TTL. One key holds the notes of all releases, so
+// that a deletion finds the copies that are stored under other tags. It is unrelated to NoteSuffix.
 type Note struct {
 	Key, Text string
 	TTL       time.Duration
 }
 
-// AddNotes adds notes to their keys. It returns one result per note: only network errors, so that a user whose ACL denies scripts can still write.
+// AddNotes adds each Note to its key, and returns one result per note. It returns only network errors, so that a user
+// whose ACL denies scripts can still write.
 func (r *Store) AddNotes(ctx context.Context, notes []Note) []error {
 	keys := lists.Map(notes, func(n Note) string { return n.Key })
 	now := strconv.FormatInt(time.Now().Unix(), 10)

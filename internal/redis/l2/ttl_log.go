@@ -16,17 +16,24 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A writer chooses a gone tombstone's TTL by its own configuration, so a reader may keep a value for longer.
-// A missing tombstone then does not rule out a deletion. Therefore each cache has a TTL log in Redis, which says
-// until when writers have used each TTL. Releases without the log ignore its key.
+// A writer chooses a gone tombstone's TTL by its own configuration, so a missing tombstone does not rule out a
+// deletion:
+//
+//  1. Node A keeps a last good value for an hour, and misses an invalidation.
+//  2. Node B, with a shorter FailSafe, deletes the item. Its tombstone expires after a minute.
+//  3. A finds no tombstone, and serves the deleted value.
+//
+// Therefore each cache has a TTL log in Redis, which says until when writers have used each TTL. A reader can then tell
+// how far back the tombstones reach. Releases without the log ignore its key.
 
 const (
 	ttlLogLife = 30 * 24 * time.Hour
 
-	// ttlLogRenewal is how soon a writer restores an entry that Redis has lost.
+	// ttlLogRenewal is how often a deleting node rewrites its entry of the TTL log, in case Redis has lost the log.
 	ttlLogRenewal = time.Second
 
-	// ttlEntryLife is how long a written entry covers new deletions. lua.LogTombstoneTTL leaves at least five minutes.
+	// ttlEntryLife is how long a node relies on an entry that it has written to the TTL log. lua.LogTombstoneTTL makes
+	// the entry valid for at least five minutes.
 	ttlEntryLife = 4 * time.Minute
 )
 
@@ -35,7 +42,7 @@ func ttlLogKey(prefix string) string {
 	return CompanionKey(prefix+GoneSuffix+EveryKey, ReservedPrefix+"ttls")
 }
 
-// A ttlEntry is an entry of the TTL log of the cache with a prefix.
+// A ttlEntry is one entry of a TTL log: the cache with this prefix has gone tombstones with this TTL.
 type ttlEntry struct {
 	prefix string
 	ttl    time.Duration
@@ -47,7 +54,7 @@ func (e ttlEntry) command(redis rueidis.Client) rueidis.Completed {
 	return script.Numkeys(1).Key(ttlLogKey(e.prefix)).Arg(milliseconds(e.ttl), life).Build()
 }
 
-// loggedTTLs remembers when this node has written each entry, so that most deletions need not.
+// loggedTTLs remembers when this node last wrote each entry of a TTL log, so that most deletions can skip that write.
 type loggedTTLs struct {
 	mu      sync.Mutex
 	written map[ttlEntry]localcache.Instant // when the last accepted write began
@@ -62,7 +69,8 @@ func (l *loggedTTLs) writtenWithin(e ttlEntry, age time.Duration) bool {
 	return ok && localcache.Now().Sub(written) < age
 }
 
-// note records the result of a write. A refusal counts as written, because no later attempt would succeed.
+// note records the result of writing an entry. If the ACL or the server does not allow the script, the entry counts as
+// written, because no later attempt would succeed.
 func (l *loggedTTLs) note(e ttlEntry, began localcache.Instant, err error) {
 	if err != nil && !send.IsUnsupported(err) {
 		return
@@ -84,17 +92,19 @@ func (l *loggedTTLs) beginRenewal(e ttlEntry) bool {
 	return true
 }
 
-// renewLog returns the entries that a deletion has to write with its tombstones, and renews the others that are due.
+// renewLog returns the entries of the TTL log that a deletion must write together with its tombstones. It renews the
+// other entries in the background, if they are due.
 //
-// In a cluster, the log may be on a shard that does not answer. So a deletion waits only for an entry that may have
-// ended: if the node exited before that is written, a reader would take an expired tombstone for no deletion.
+// In a cluster, the log may be on a server that does not answer. So a deletion waits only for an entry that may have
+// expired. If the node exited before writing that entry, a reader would conclude from an expired tombstone that nothing
+// was deleted.
 func (t *Tombstones) renewLog(entries []ttlEntry) (awaited []ttlEntry) {
 	for _, e := range entries {
 		switch {
 		case e.ttl >= ttlLogLife || t.logged.writtenWithin(e, ttlLogRenewal):
 		case !t.store.Servers.Slotted():
 			awaited = append(awaited, e)
-		case t.store.sender("", ttlLogKey(e.prefix)).Circuit.IsOpen(): // a dead shard holds up no deletion
+		case t.store.sender("", ttlLogKey(e.prefix)).Circuit.IsOpen(): // a dead server must not delay deletions
 		case t.logged.writtenWithin(e, ttlEntryLife):
 			t.renewInBackground(e)
 		default:
@@ -104,7 +114,8 @@ func (t *Tombstones) renewLog(entries []ttlEntry) (awaited []ttlEntry) {
 	return awaited
 }
 
-// renewInBackground makes one attempt. If all attempts fail, a deletion writes the entry before it ends.
+// renewInBackground makes one attempt to rewrite an entry of the TTL log. If such attempts fail for ttlEntryLife, the
+// next deletion waits for the write.
 func (t *Tombstones) renewInBackground(e ttlEntry) {
 	work := t.store.Work
 	if !t.logged.beginRenewal(e) || !work.Begin() {
@@ -119,8 +130,8 @@ func (t *Tombstones) renewInBackground(e ttlEntry) {
 	}()
 }
 
-// lastExpired returns the latest instant of a deletion whose tombstone may have expired, according to a TTL log.
-// A log that is rewritten between the reads of its value and its TTL only gives a later instant.
+// lastExpired returns the latest instant of a deletion whose tombstone may have expired, according to a TTL log. If the
+// log is rewritten between the reads of its value and its TTL, the result is only later, which is safe.
 func lastExpired(log Reply) localcache.Instant {
 	latest, now := localcache.Instant(math.MinInt64), localcache.Now()
 	for entry := range strings.FieldsSeq(string(log.Data)) {

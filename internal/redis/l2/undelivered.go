@@ -17,16 +17,22 @@ import (
 // Waiting describes the invalidations that Redis did not accept at once.
 type Waiting struct {
 	Keys      int       // pending now
-	Prefixes  int       // pending now: those of InvalidatePrefix, and flushes that wait for the bus
+	Prefixes  int       // pending now: prefixes of InvalidatePrefix, and flushes of L1 that wait for the bus
 	Since     time.Time // when the queue stopped being empty; zero if nothing is pending
-	Delivered uint64    // late, since Open
-	Lost      uint64    // since Open, because the queue was full
+	Delivered uint64    // pending invalidations that were delivered later, since Open
+	Lost      uint64    // invalidations that were dropped because the queue was full, since Open
 }
 
-// Undelivered is the queue of pending deletions. Every failed write becomes a deletion: a late deletion costs at most a load,
-// while a late value would replace a newer one. A second queue holds the pending announcements.
+// Undelivered is a queue of pending invalidations, which a background loop retries until they are accepted. A Store has
+// two: deletions that wait for Redis, and announcements that wait for the bus.
+//
+// A failed write is queued as a deletion, which at worst costs a load. Queuing the value would be unsafe:
+//
+//  1. This node's Set of k fails, and is queued.
+//  2. Another node sets a newer value.
+//  3. The queued value overwrites the newer one.
 type Undelivered struct {
-	Waiting atomic.Int64 // entries of the four maps; while it is 0, reads and writes check nothing else
+	Waiting atomic.Int64 // the number of entries in the four maps; while it is 0, reads and writes skip the lock
 
 	store           *Store
 	limit           queueLimit
@@ -41,46 +47,50 @@ type Undelivered struct {
 	prefixes    map[string]*pendingPrefix
 	markers     map[string]*pendingMarker
 	inFlight    map[string]*inFlightKey
-	lastVersion int // of any prefix
-	bytes       int // of the keys
+	lastVersion int // the last result of nextVersion
+	bytes       int // the total length of the names in keys
 	since       time.Time
 	loss        loss
 	blocked     error             // set if only an ACL error or a closed bus made the last pass fail
 	wake        background.Signal // ends the loop's pause
 	ended       chan struct{}     // closed when the loop has ended; nil if there is no loop
-	attempts    []chan struct{}   // that wait for the next pass: see Attempt
+	attempts    []chan struct{}   // the Attempts that wait for the next pass
 	stop        context.CancelFunc
 }
 
-// A pendingKey is a key to delete.
+// A pendingKey is a key whose deletion or announcement waits in the queue.
 type pendingKey struct {
-	version   int       // counts failed writes, because another may fail while the deletion is in flight
+	version   int       // incremented each time the key is queued again: see complete
 	remaining int       // deletions still to send: see QueueDelete
-	denied    time.Time // of the last ACL error
+	denied    time.Time // when the ACL last denied the deletion
 
-	// inFlight means that another deletion of the key is running, and is queued if it fails. So a full queue has not lost it yet.
+	// inFlight means that the caller has left, but its deletion is still running and will queue the key again if it
+	// fails. So the deletion does not count as lost yet if the queue is full.
 	inFlight bool
 
-	// translated means that another node has announced the key. Every node then deletes it, so none announces it again.
+	// translated means that the deletion comes from a bus message of a node without this Redis. All nodes have received
+	// that message, so none announces the key again.
 	translated bool
 
-	// find returns the Redis key of a tagged item. It is nil if the name is the key.
+	// find returns the Redis key of a tagged item, which depends on its tags' current generations. It is nil if the
+	// queued name is the Redis key.
 	find func(context.Context) (string, error)
 }
 
 // A pendingPrefix is a prefix whose keys are all to be deleted.
 type pendingPrefix struct {
 	progress
-	version int             // see pendingKey and nextVersion
-	denied  time.Time       // see pendingKey
-	done    map[string]bool // keys that reads and writes have already deleted
+	version int             // renewed each time the prefix or one of its keys is queued again
+	denied  time.Time       // when the ACL last denied the deletion
+	done    map[string]bool // keys that were already deleted singly, before a read or a write
 }
 
-// A pendingMarker is a lease, a write marker or a lock that may be in Redis although nobody holds it.
+// A pendingMarker is a lease or a lock that nobody holds, but that may be in Redis, for example after a timeout. It is
+// removed so that other nodes do not wait for it.
 type pendingMarker struct {
 	key       string
-	stays     time.Duration // its new TTL; 0 deletes it
-	remaining int           // attempts to remove it: the command that sets it may still be in flight
+	stays     time.Duration // 0 deletes the key; otherwise the key stays with this TTL, as a dirty Lock does
+	remaining int           // attempts left; one is too few, because it may overtake the command that sets the marker
 }
 
 // An inFlightKey is a key with running deletions.
@@ -113,30 +123,37 @@ var (
 )
 
 const (
-	maxMarkers = 10_000 // further markers are left to expire
+	maxMarkers = 10_000 // the limit of queued markers; further markers are left to expire
 
-	maxDone             = 1 << 20 // bounds pendingPrefix.done; other keys are deleted again before each read or write
+	maxDone             = 1 << 20 // limits pendingPrefix.done; other keys are deleted before each read or write
 	deletionsAfterWrite = 2       // see QueueDelete
-	markerAttempts      = 3       // for a marker that no attempt finds
+	markerAttempts      = 3       // how often to try removing a marker that is not found in Redis
 )
 
-// QueueDelete queues a key whose failed write may still reach Redis. The first deletion may overtake that write, so a second follows.
-// It reports false if the deletion is lost.
+// QueueDelete queues the deletion of a key whose write has failed, but may still reach Redis. It reports false if the
+// queue is full. The key is deleted twice, because one deletion may come too early:
+//
+//  1. A SET times out, and is still on its way.
+//  2. The queued DEL overtakes it on another connection.
+//  3. The SET arrives, and stores a value that may be outdated.
 func (r *Store) QueueDelete(key string) (queued bool) {
 	return r.Undelivered.enqueue(pendingKey{remaining: deletionsAfterWrite}, key)
 }
 
-// QueueTranslated queues the deletion of an item that a node without this Redis has written. For find see pendingKey.
+// QueueTranslated queues the deletion of an item that a node without this Redis has invalidated on the bus. find
+// returns the Redis key of a tagged item, and is nil if name is the Redis key.
 func (r *Store) QueueTranslated(name string, find func(context.Context) (string, error)) {
 	r.Undelivered.enqueue(pendingKey{remaining: 1, translated: true, find: find}, name)
 }
 
-// QueueLookup queues, under a name, the deletion of the key that find will return. It reports false if that is lost.
+// QueueLookup queues the deletion of a tagged item, whose Redis key is not known yet. name identifies the item, and
+// find returns its Redis key at delivery. QueueLookup reports false if the queue is full.
 func (r *Store) QueueLookup(name string, find func(context.Context) (string, error)) (queued bool) {
 	return r.Undelivered.enqueue(pendingKey{remaining: 1, find: find}, name)
 }
 
-// enqueue reports whether the node will deliver all of the keys. It releases the lock after each batch, because reads need it.
+// enqueue queues keys, and reports whether the node will deliver all of them. It releases the lock after each batch,
+// because reads need the lock too.
 func (u *Undelivered) enqueue(pending pendingKey, keys ...string) (queued bool) {
 	queued = true
 	for batch := range slices.Chunk(keys, batchKeys) {
@@ -150,11 +167,11 @@ func (u *Undelivered) enqueue(pending pendingKey, keys ...string) (queued bool) 
 	return queued
 }
 
-// enqueueMarker queues the removal of a marker.
+// enqueueMarker queues the removal of a lease or a lock that nobody holds. For stays, see pendingMarker.
 func (u *Undelivered) enqueueMarker(key, marker string, stays time.Duration) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if p := u.markers[marker]; p != nil { // Redis does not answer the running attempts, so the loop is not woken
+	if p := u.markers[marker]; p != nil { // the loop's own attempt may have failed, so do not end its backoff
 		p.remaining = markerAttempts
 	} else if len(u.markers) < maxMarkers {
 		u.Waiting.Add(1)
@@ -171,7 +188,8 @@ func (u *Undelivered) BeginPrefix(prefix string) (version int) {
 	return u.prefixes[prefix].version
 }
 
-// CompletePrefix records that all keys under a prefix were deleted. A prefix that was queued again since that version stays pending.
+// CompletePrefix records that all keys under a prefix were deleted. A prefix that was queued again since that version
+// stays pending.
 func (u *Undelivered) CompletePrefix(prefix string, version int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -191,7 +209,7 @@ func (u *Undelivered) DeliverLater() {
 
 // add queues one key, and reports whether the node will deliver it. The caller holds the lock.
 func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
-	hidesSlot := pending.find != nil && u.store.Servers.Slotted() // the name is not the Redis key
+	hidesSlot := pending.find != nil && u.store.Servers.Slotted() // a tagged item, whose slot is not known yet
 	if p := u.keys[key]; p != nil {
 		p.version++
 		p.remaining = max(p.remaining, pending.remaining)
@@ -212,12 +230,13 @@ func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 	return true
 }
 
-// overflow handles a key that does not fit, and reports whether it is expected to be delivered. The caller holds the lock.
+// overflow handles a key that does not fit, and reports whether it is expected to be delivered. The caller holds the
+// lock.
 //
 // Do not delete the key's prefix in its place: other programs may keep their only copy of data there.
 func (u *Undelivered) overflow(key string, inFlight bool) (queued bool) {
 	switch {
-	case u.announces(): // a flush of L1 costs only hits
+	case u.announces(): // announce a flush of L1 instead, which loses no data
 		u.addPrefix(u.store.Caches.PrefixOf(key))
 		return true
 	case inFlight: // the key comes here again if its running deletion fails
@@ -227,7 +246,12 @@ func (u *Undelivered) overflow(key string, inFlight bool) (queued bool) {
 	return false
 }
 
-// nextVersion never repeats, so a slow sweep cannot complete a prefix that was queued anew. The caller holds the lock.
+// nextVersion returns a version for a pending prefix that was never used before. The caller holds the lock. If each
+// prefix counted from 1:
+//
+//  1. A slow scan begins for version 1 of a prefix.
+//  2. Another scan completes the prefix. A later call queues it anew, again as version 1.
+//  3. The slow scan ends, and dequeues the new deletion, which it has not performed.
 func (u *Undelivered) nextVersion() int {
 	u.lastVersion++
 	return u.lastVersion
@@ -250,7 +274,8 @@ func (u *Undelivered) addPrefix(prefix string) {
 	}
 }
 
-// covering returns the pending prefix that includes a key, or nil. No prefix includes tombstones and locks. The caller holds the lock.
+// covering returns the pending prefix whose deletion includes a key, or nil. Deleting a prefix never includes
+// tombstones and locks. The caller holds the lock.
 func (u *Undelivered) covering(key string) *pendingPrefix {
 	for prefix, p := range u.prefixes {
 		if strings.HasPrefix(key, prefix) && !IsTombstone(key) && !p.swept.Has(tracking.Slot(key)) {
@@ -287,8 +312,12 @@ func (u *Undelivered) due(keys ...string) (due []deletion) {
 	return due
 }
 
-// complete records that Redis has deleted a key, or that a write has overwritten it. If another write has failed since the snapshot,
-// the key stays pending, because that write may arrive later.
+// complete records that Redis has deleted a key, or that a write has overwritten it. If the key was queued again since
+// the snapshot d, it stays pending. Otherwise:
+//
+//  1. Redis executes the pending DEL of k.
+//  2. A node loads and stores k. The row changes, and this node's next Delete of k fails and is queued.
+//  3. The reply to the first DEL dequeues k, and the old value stays in Redis.
 func (u *Undelivered) complete(d deletion, overwritten bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -328,7 +357,11 @@ func (u *Undelivered) deny(name string) {
 	}
 }
 
-// isDone reports whether a key under a pending prefix has already been deleted. Its current value was then written afterwards.
+// isDone reports whether a key under a pending prefix has already been deleted singly. The scan must then skip the key.
+// Otherwise:
+//
+//  1. Set of k first deletes k, because its prefix is pending, and then stores the new value.
+//  2. The scan of the prefix reaches k, and deletes the new value.
 func (u *Undelivered) isDone(key string) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -336,7 +369,8 @@ func (u *Undelivered) isDone(key string) bool {
 	return p != nil && p.done[key]
 }
 
-// BeginDelete records that deletions of keys are in flight until end is called. Writes wait for them, or their values might be deleted.
+// BeginDelete records that deletions of keys are running until end is called. Writes of those keys wait for them,
+// because a late deletion would remove the new value: see Pending.AwaitDeletes.
 func (u *Undelivered) BeginDelete(keys []string) (end func()) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

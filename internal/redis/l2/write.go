@@ -12,15 +12,16 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
 
-// A command writes one key, and reports whether its condition held. It must not use memory that the caller may change.
+// A command writes one key, and reports whether its condition held, such as that of SET NX. It may run after its caller
+// has returned, so it must not use memory that the caller may change.
 type command func(context.Context, rueidis.Client) (ok bool, err error)
 
-// A keyWrite is a command that goes on when its caller has left.
+// A keyWrite describes a write of one key. The write goes on in the background if its caller's context ends.
 type keyWrite struct {
 	key, operation string
-	bytes          int  // of the values that the command carries
-	overwrites     bool // see awaitDeletesFor
-	optional       bool // see send.OptionalScripts
+	bytes          int  // the size of the values that the command carries
+	overwrites     bool // the write is unconditional, so it can replace a denied deletion
+	optional       bool // an ACL denial stops only this script's feature: see send.OptionalScripts
 	do             command
 	late           func(error) // gets the command's error, or nil, if the caller has left
 }
@@ -29,7 +30,7 @@ type keyWrite struct {
 var ownCommand = context.WithValue(context.Background(), conn.LimitedKey{}, true)
 
 // write sends a command after the key's pending deletions. When ctx or RemoteTimeout ends, write returns an error and
-// the command goes on. A nil reply is not an error. The caller has begun Work.
+// the command goes on. A nil reply is not an error. The caller must have called Work.Begin.
 func (r *Store) write(ctx context.Context, w keyWrite) (ok bool, err error) {
 	sender := r.sender("", w.key)
 	_, err = sender.Once(ctx, w.operation, func(ctx context.Context, redis rueidis.Client) (err error) {
@@ -52,7 +53,8 @@ func (r *Store) write(ctx context.Context, w keyWrite) (ok bool, err error) {
 	return ok, err
 }
 
-// finishBatched waits for a batched command whose caller has left. A script that Redis lacks still has to be sent.
+// finishBatched waits for a batched command whose caller has left. After NOSCRIPT it runs the command again, which then
+// sends the script's text.
 func finishBatched(w keyWrite, batched *send.BatchedWrite) error {
 	err := batched.Wait(ownCommand)
 	if reply.Is(err, reply.NoScript) {
@@ -61,7 +63,8 @@ func finishBatched(w keyWrite, batched *send.BatchedWrite) error {
 	return err
 }
 
-// writeAsync sends the pending deletions and the command on another goroutine.
+// writeAsync sends the pending deletions and the command on another goroutine, so that the caller can leave without
+// cancelling them.
 func (r *Store) writeAsync(ctx context.Context, w keyWrite, redis rueidis.Client) (ok bool, err error) {
 	type outcome struct {
 		ok  bool
@@ -76,7 +79,7 @@ func (r *Store) writeAsync(ctx context.Context, w keyWrite, redis rueidis.Client
 		var o outcome
 		failures, done := r.Pending.awaitDeletesFor(detached, w.overwrites, w.key)
 		if o.err = reply.FirstError(failures...); o.err == nil {
-			o.ok, o.err = w.do(detached, redis) // ConnWriteTimeout bounds it
+			o.ok, o.err = w.do(detached, redis) // no deadline: rueidis's ConnWriteTimeout limits the wait
 			done(w.key, o.err)
 		}
 		ended <- o
@@ -87,14 +90,19 @@ func (r *Store) writeAsync(ctx context.Context, w keyWrite, redis rueidis.Client
 	return false, r.abandon(ctx, w, func() error { return (<-ended).err })
 }
 
-// abandon waits in the background for a command whose caller leaves. It returns the error for that caller.
+// abandon waits in the background for a command whose caller leaves, and returns the error for that caller. When the
+// command ends, abandon evicts and announces the key again. Otherwise:
+//
+//  1. The caller times out, and evicts and announces k.
+//  2. A node fetches the old value, and caches it.
+//  3. Redis executes the command. Without a push, as with RequireBus, the old value stays cached.
 func (r *Store) abandon(ctx context.Context, w keyWrite, wait func() error) error {
 	r.Work.More()
 	go func() {
 		defer r.Work.End()
 		w.late(wait())
 		r.evictUnpushed(w.key)
-		r.announceLater(w.key) // the caller's announcement may have preceded the command
+		r.announceLater(w.key)
 	}()
 	return background.Cause(ctx)
 }
