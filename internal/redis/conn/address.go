@@ -36,7 +36,7 @@ func CheckAddress(address string, option rueidis.ClientOption) error {
 	if err == nil {
 		_, err = net.LookupPort("tcp", port)
 	}
-	if err == nil && strings.Contains(host, ":") { // otherwise it may be user:password without the @
+	if err == nil && strings.Contains(host, ":") { // a host with a colon must be IPv6, or it may hide user:password
 		_, err = netip.ParseAddr(host)
 	}
 	if err != nil || port == "" || strings.ContainsAny(host, " \t\r\n,;=/") {

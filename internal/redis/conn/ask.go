@@ -24,8 +24,8 @@ var errUnread = errors.New("the server sent more than the reply")
 
 var infoServer = []string{"INFO", "server"}
 
-// Ask identifies the server of a new connection, which it needs exclusively.
-// It authenticates as the connection's user, if there are credentials. After an error, the connection is unusable.
+// Ask asks the server of a new connection for its run ID and role. Nothing else may use the connection meanwhile. Ask
+// authenticates if there are credentials. After an error, the connection is unusable.
 func Ask(ctx context.Context, conn net.Conn, username, password string) (ID, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	id, err := identify(ctx, conn, username, password)
@@ -133,7 +133,7 @@ func (h handshake) do(commands ...[]string) ([]resp.Value, error) {
 				return nil, refusal
 			}
 		}
-		if TLSRemedy(err) != "" { // the server's alert explains why the write has failed
+		if TLSRemedy(err) != "" { // the server's TLS alert says more than the error of the write
 			return nil, err
 		}
 		return nil, cmp.Or(failure, explainRead(err))

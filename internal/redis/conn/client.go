@@ -12,10 +12,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// A Client is a rueidis.Client for the current server of its Pinned.
-// It retries a command that no server has executed, until its retry timeout or the caller's context ends.
-// Calls that take a connection for themselves (Dedicated, streams, subscriptions, blocking commands) are not retried.
-// If the server is proven to be replaced, they fail within Options.Timeout.
+// A Client is a rueidis.Client that sends commands to the server that its Pinned currently points to. It retries a
+// command that no server has executed, until its retry timeout or the caller's context ends. Calls that take a
+// connection for themselves (Dedicated, streams, subscriptions, blocking commands) are not retried. After a failover,
+// such calls fail within Options.Timeout.
 type Client struct {
 	pinned       *Pinned
 	retryTimeout time.Duration
@@ -23,8 +23,8 @@ type Client struct {
 
 var _ rueidis.Client = (*Client)(nil)
 
-// Retrying returns a client that retries commands refused with READONLY, for up to retryTimeout.
-// It wraps a client that discovers the primary by itself, possibly late.
+// Retrying returns a client that retries commands refused with READONLY, for up to retryTimeout. It wraps a client that
+// finds the primary by itself, such as rueidis's Sentinel client, which may learn of a failover late.
 func Retrying(redis rueidis.Client, retryTimeout time.Duration) *Client {
 	p := &Pinned{options: Options{Timeout: retryTimeout}}
 	p.client = Client{pinned: p, retryTimeout: retryTimeout}
@@ -66,7 +66,7 @@ func (c *Client) send(ctx context.Context, commands []rueidis.Completed) (replie
 	}
 	conns.release()
 	if replies[0].NonRedisError() != nil && c.pinned.closed.Load() {
-		// After a failed dial, rueidis no longer reports that it is closed.
+		// After a failed dial, a closed rueidis client returns the dial's error instead of ErrClosing.
 		return FailAll(rueidis.ErrClosing, len(commands)), false
 	}
 	for i := range replies {
@@ -118,7 +118,8 @@ func (c *Client) Dedicated(fn func(rueidis.DedicatedClient) error) error {
 	return conns.redis.Dedicated(fn)
 }
 
-// Dedicate returns a dedicated connection. It counts as a call until it is released or closed.
+// Dedicate returns a dedicated connection. Until the connection is released or closed, it counts as a running call,
+// which keeps its connSet open.
 func (c *Client) Dedicate() (rueidis.DedicatedClient, func()) {
 	conns := c.pinned.acquire()
 	redis, release := conns.redis.Dedicate()

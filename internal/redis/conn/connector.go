@@ -16,23 +16,23 @@ import (
 // A connector is a rueidis.Client that dials in the background. rueidis dials on the goroutine and under the context of
 // the command that needs a connection. A handshake that outlasts the command's timeout would then never finish.
 //
-// A command for a single server first runs on the caller's goroutine, with a purpose that refuses the dial.
-// If it finds no connection, another goroutine dials under Dialer.Timeout.
-// The caller waits until its own context ends, and the connection stays.
+// So a command for a single server first runs on the caller's goroutine, with a context that forbids dialing (see
+// purpose). If no connection exists, another goroutine dials under Dialer.Timeout. The caller waits until its own
+// context ends, and the new connection remains for later commands.
 //
-// A client of a cluster or of sentinels takes a refused dial for a failure of the server.
-// So its commands always run on another goroutine, unless their context cannot end.
+// rueidis's cluster and Sentinel clients treat a forbidden dial as a failure of the server. So their commands always
+// run on another goroutine, unless their context cannot end.
 type connector struct {
 	rueidis.Client
 	connect      connectFunc
-	eager        bool // the first connection is made with the client
+	eager        bool // the constructor dials the first connection
 	single       bool // the client has one server
 	pipelining   bool // ClientOption.DisableAutoPipelining is false
-	longPipeline int  // rueidis gives this many commands a connection of their own; 0 for none
+	longPipeline int  // rueidis gives a pipeline of this length its own connection; 0 for never
 
 	ctx        context.Context // ends with Close, and ends the dials
 	cancel     context.CancelFunc
-	never      chan struct{} // never closed: see callContext
+	never      chan struct{} // never closed; callContext.Done returns it to hide a cancellation
 	started    atomic.Bool   // rueidis.NewClient has returned
 	connecting atomic.Int32  // goroutines that may be dialing a shared connection
 	sharing    atomic.Int32  // running calls of Do and DoMulti that use a shared connection
@@ -75,7 +75,8 @@ func newConnector(option rueidis.ClientOption, eager bool, connect connectFunc) 
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.pool.init(c, &option)
-	poolTrims := c.single && c.pipelining // otherwise it does not see the connections
+	// Type pool closes idle exclusive connections only where it can count them. Elsewhere rueidis must do that.
+	poolTrims := c.single && c.pipelining
 	if !poolTrims && option.BlockingPoolCleanup == 0 {
 		option.BlockingPoolCleanup, option.BlockingPoolMinSize = 2*trimInterval, int(c.pool.base)
 	}
@@ -90,7 +91,7 @@ func newConnector(option rueidis.ClientOption, eager bool, connect connectFunc) 
 	return c, err
 }
 
-// dial makes or refuses every connection that rueidis asks for.
+// dial is rueidis's dial function. It opens the connection, or refuses if the calling command must not wait for a dial.
 func (c *connector) dial(ctx context.Context, to rueidis.ClientOption) (net.Conn, error) {
 	why := purposeOf(ctx)
 	tooEarly := !c.eager && !c.started.Load()
@@ -172,7 +173,7 @@ func (c *connector) DoMulti(ctx context.Context, commands ...rueidis.Completed) 
 	alone := c.enterShared()
 	defer c.leaveShared()
 	if alone {
-		commands = slices.Clone(commands) // callers may share a slice of pinned commands
+		commands = slices.Clone(commands) // other goroutines may be sending the same slice
 		commands[0] = OnFirstConnection(commands[0])
 	}
 	tried := c.mayTryShared(ctx)
@@ -205,7 +206,8 @@ func (c *connector) mayShare(n int) bool {
 	return c.pipelining && (c.longPipeline == 0 || n < c.longPipeline)
 }
 
-// sendOn sends a lone command with Do, because only Do can unblock it.
+// sendOn sends commands in one round trip. It uses Do for a single command, because only rueidis's Do can unblock a
+// blocking command when its context ends.
 func sendOn(ctx context.Context, redis rueidis.CoreClient, commands ...rueidis.Completed) []rueidis.RedisResult {
 	if len(commands) == 1 {
 		return []rueidis.RedisResult{redis.Do(ctx, commands[0])}
@@ -299,9 +301,9 @@ func (c *connector) Close() {
 // closeGrace is how long rueidis's Close waits for the last replies on a connection.
 const closeGrace = time.Second
 
-// abortLeftovers closes what a closed client of a cluster or of sentinels has left open.
-// Such a client also dials on its own goroutines, and Close misses those connections during their handshake.
-// An exclusive connection that is in use stays until it is released.
+// abortLeftovers closes the connections that a closed cluster or Sentinel client of rueidis has leaked. Such a client
+// also dials on its own goroutines, and its Close misses a connection that is still in the handshake. abortLeftovers
+// does nothing while an exclusive connection is in use, and runs again at its release.
 func (c *connector) abortLeftovers() {
 	if !c.single && c.isClosed() && c.pool.isIdle() {
 		time.AfterFunc(closeGrace, c.abort)

@@ -12,17 +12,18 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 )
 
-// A connSet is the set of connections to one server.
+// A connSet is the set of connections to one server. After a failover, a Pinned retires its connSet and starts a new
+// one.
 type connSet struct {
 	redis rueidis.Client
 
-	server ID   // if it has a run ID, no other server is admitted; guarded by Pinned.mu
-	fresh  bool // no connection has been admitted; guarded by Pinned.mu
+	server ID   // if it has a run ID, connections to other servers are rejected; guarded by Pinned.mu
+	fresh  bool // the set has had no connection yet; guarded by Pinned.mu
 
 	cluster bool   // redis is a cluster client
 	keyless uint16 // in a cluster: what Slot returns for a command without keys
 
-	calls     atomic.Int64 // in flight
+	calls     atomic.Int64 // the number of running calls
 	isRetired atomic.Bool
 	idle      background.Signal // signaled when the last call of a retired connSet ends
 }
@@ -73,8 +74,8 @@ func (conns *connSet) release() {
 	}
 }
 
-// drain closes the connections of a retired connSet once they are no longer in use. They stay for as long as their
-// term lasts, and for at most timeout after its end.
+// drain closes the connections of a retired connSet once no call uses them. Running calls may go on while the server
+// may still be the primary, that is, until t ends. They then get timeout to finish.
 func (conns *connSet) drain(t *term, timeout time.Duration) {
 	for conns.isBusy() && t.ended.Err() == nil {
 		_ = background.Wait(t.ended, conns.idle)
@@ -99,8 +100,8 @@ func (conns *connSet) abort() {
 	}
 }
 
-// checkSlots returns an error for a command that was built before the client became a cluster client. Such a command
-// has neither a slot, nor the cluster client's mark for a command without keys.
+// checkSlots returns an error for a command that was built before Client.Replace installed a cluster client. Such a
+// command carries no slot, so the cluster client could not route it.
 func (conns *connSet) checkSlots(commands ...rueidis.Completed) error {
 	if !conns.cluster {
 		return nil

@@ -40,8 +40,8 @@ func FlagsOf(command rueidis.Completed) (flags Flags) {
 
 // Rebuild makes a command from a copy of another's arguments. It sets no slot, and cannot build a subscription.
 //
-// A command that is sent twice needs a copy, because rueidis recycles an answered command. Pinning would prevent that,
-// but would write to a command that other goroutines may be sending.
+// A command that is sent twice needs a copy, because rueidis recycles an answered command. rueidis's Pin would prevent
+// the recycling, but it modifies the command, which other goroutines may be sending.
 func Rebuild(b rueidis.Builder, parts []string, flags Flags) (command rueidis.Completed) {
 	switch {
 	case flags&Blocking != 0:

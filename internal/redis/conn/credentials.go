@@ -26,10 +26,11 @@ type grant struct {
 	rejected atomic.Bool
 }
 
-// shareable reports whether a new connection may use the grant without calling AuthCredentialsFn.
+// shareable reports whether a new connection may reuse these credentials without calling AuthCredentialsFn: they have a
+// RefreshAfter, and Redis has not rejected them.
 func (g *grant) shareable() bool { return g != nil && !g.RefreshAfter.IsZero() && !g.rejected.Load() }
 
-// reject marks the grant as refused by Redis, and reports whether that is news.
+// reject marks the credentials as refused by Redis, and reports whether this is the first refusal.
 func (g *grant) reject() (first bool) { return !g.rejected.Swap(true) }
 
 // A request is one call of AuthCredentialsFn.
@@ -51,38 +52,38 @@ func (r *request) complete(g *grant, err error) {
 	}
 }
 
-// An issuer holds the credentials for one address.
-// It has no goroutine: dials and the timers of the connections drive it.
+// An issuer caches and renews the credentials that all connections to one address share. It has no goroutine: new dials
+// and the connections' renewal timers call it.
 type issuer struct {
 	ask      func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error)
 	address  string
 	remote   net.Addr
-	timeout  time.Duration // of a request
+	timeout  time.Duration // for one call of AuthCredentialsFn
 	logger   *slog.Logger
 	secrets  secret.Keeper
 	sessions atomic.Int32 // open connections
 
 	mu       sync.Mutex
-	held     *grant // nil before the first grant
-	heldFrom int    // the number of the request for held
+	held     *grant // the current credentials; nil before the first
+	heldFrom int    // the number of the request that returned held
 	requests int
 	running  *request  // the request that others wait for, or nil
-	next     time.Time // of the next renewal; zero for never
+	next     time.Time // when the next renewal is due; zero for never
 	backoff  background.Backoff
 	failure  error // why the last request failed, or nil
 	logged   errs.Repeats
 }
 
-// forDial returns the credentials for a new connection.
-// It waits for a shared request for at most a quarter of the timeout.
-// It then uses the old credentials, which Redis may still accept. If there are none to share, it makes its own request.
+// forDial returns the credentials for a new connection. If a call of AuthCredentialsFn is running or due, forDial waits
+// for it for at most a quarter of the timeout. It then uses the cached credentials, even old ones, which Redis may
+// still accept. If none can be reused, it calls AuthCredentialsFn itself.
 func (s *issuer) forDial(ctx context.Context) (*grant, error) {
 	s.mu.Lock()
 	var shared *request
 	switch {
 	case s.held.shareable():
 		shared = s.renewalIfDue()
-	case s.held == nil: // the first result says whether there is anything to share
+	case s.held == nil: // wait for the first call, whose result may be reusable
 		shared = s.running
 	}
 	if shared != nil {
@@ -104,7 +105,7 @@ func (s *issuer) forDial(ctx context.Context) (*grant, error) {
 	return own.grant, own.err
 }
 
-// renew returns the latest credentials, after the renewal if one is due, and when to call again.
+// renew renews the credentials if that is due. It returns the latest credentials, and when to call renew again.
 func (s *issuer) renew(ctx context.Context) (latest *grant, next time.Time) {
 	s.mu.Lock()
 	renewal := s.renewalIfDue()
@@ -159,7 +160,7 @@ func (s *issuer) finish(r *request, g *grant, err error) {
 		s.running = nil
 	}
 	switch {
-	case r.number < s.heldFrom: // a later request has been answered
+	case r.number < s.heldFrom: // ignore the result: a newer call has already returned
 	case err != nil:
 		s.failure = err
 		s.postpone()
@@ -179,7 +180,7 @@ func (s *issuer) hold(g *grant) {
 	if accepted {
 		s.logged.Reset()
 	}
-	if overdue { // the token service has nothing newer yet
+	if overdue { // RefreshAfter has already passed, so back off instead of asking in a loop
 		s.postpone()
 	} else if accepted {
 		s.backoff.Reset()
@@ -189,7 +190,7 @@ func (s *issuer) hold(g *grant) {
 // postpone schedules the next renewal after a failure. The caller holds mu.
 func (s *issuer) postpone() { s.next = time.Now().Add(background.Jitter(s.backoff.Next())) }
 
-// notTooSoon applies the minimum delay to the time of a renewal. The zero time means never.
+// notTooSoon delays the time of a renewal until at least the minimum backoff from now. The zero time means never.
 func (s *issuer) notTooSoon(at time.Time) time.Time {
 	if earliest := time.Now().Add(s.backoff.Min); !at.IsZero() && at.Before(earliest) {
 		return earliest
@@ -211,7 +212,8 @@ func (s *issuer) sessionStarted() { s.sessions.Add(1) }
 
 func (s *issuer) sessionEnded() { s.sessions.Add(-1) }
 
-// unused reports whether the issuer has no connection and nothing to share.
+// unused reports whether the issuer can be dropped: it has no open connection, and no credentials that are still
+// current.
 func (s *issuer) unused() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

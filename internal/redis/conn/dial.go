@@ -20,7 +20,7 @@ import (
 // A conn is a connection that can be closed while it is in use.
 type conn struct {
 	net.Conn
-	server  ID // if it was identified
+	server  ID // zero unless the server was asked for its identity
 	aborted atomic.Bool
 	closed  func()
 }
@@ -38,7 +38,7 @@ func (c *conn) Read(b []byte) (int, error) {
 // NetConn returns the underlying connection, below TLS if there is TLS.
 func (c *conn) NetConn() net.Conn { return belowTLS(c.Conn) }
 
-// onClose makes the first Close call do. It must precede the connection's use.
+// onClose registers a function that the first Close calls. Call it before the connection is used.
 func (c *conn) onClose(do func()) { c.closed = sync.OnceFunc(do) }
 
 func (c *conn) forgetRunID() { c.server.Run = "" }
@@ -86,8 +86,8 @@ func Dial(ctx context.Context, option rueidis.ClientOption) (c net.Conn, err err
 	return c, err
 }
 
-// WrapDials returns an option whose connections come from dial. Its argument is the original option with the address,
-// the dialer and the TLS configuration of one connection, ready for Dial.
+// WrapDials returns a copy of option whose connections come from dial. dial receives the original option, with the
+// address, the dialer and the TLS configuration of the one connection, and can pass it to Dial.
 func WrapDials(
 	option rueidis.ClientOption, dial func(ctx context.Context, to rueidis.ClientOption) (net.Conn, error),
 ) rueidis.ClientOption {
@@ -101,7 +101,8 @@ func WrapDials(
 	return wrapped
 }
 
-// withDialTimeout returns a context for one dial, whose cause names the option.
+// withDialTimeout returns the context for one dial. Its timeout error names Dialer.Timeout, so users know what to
+// raise.
 func withDialTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	timeout = cmp.Or(timeout, rueidis.DefaultDialTimeout)
 	cause := fmt.Errorf("no connection within %v (Dialer.Timeout): %w", timeout, context.DeadlineExceeded)

@@ -17,13 +17,14 @@ const (
 
 // A dialFailure says why the dials of a Pinned fail, and when the next may start. Pinned.mu guards it.
 type dialFailure struct {
-	err     error              // of the last dial, or nil
+	err     error              // the error of the last dial, or nil
 	since   time.Time          // when err stopped being nil
 	backoff background.Backoff // counts consecutive refusals
 	retryAt time.Time          // no dial starts before this time
 }
 
-// record takes a failed dial. After a refusal all dials back off, because they would get the same result.
+// record records a failed dial. refused means that the server has answered and rejected the connection, or is the wrong
+// server. All dials then back off, because they would get the same result.
 func (f *dialFailure) record(err error, refused bool) {
 	if f.err == nil {
 		f.since = time.Now()
@@ -79,8 +80,9 @@ func (p *Pinned) FailingSince() time.Time {
 	return p.failure.since
 }
 
-// Check sends a PING, and clears the dial failure on success. If the server has refused a connection, Check dials a new
-// one instead, because the existing connections prove nothing.
+// Check tests whether the server is reachable, with a PING, and clears the dial failure on success. If the last dial
+// was refused, for example for a wrong password, Check dials instead. A PING on an older connection would not show that
+// new ones work.
 func (p *Pinned) Check(ctx context.Context) error {
 	before := p.DialFailure()
 	if isRefusal(before) {
@@ -99,8 +101,8 @@ func (p *Pinned) Check(ctx context.Context) error {
 	return err
 }
 
-// Reach is Check for connections without other users.
-// The end of ctx closes them, so Reach does not wait for a silent server.
+// Reach is Check for a Pinned that nothing else uses yet. The end of ctx closes its connections, so Reach does not wait
+// for an unresponsive server.
 func (p *Pinned) Reach(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { p.current.Load().abort() })
 	defer stop()

@@ -15,9 +15,10 @@
 //   - Otherwise a command runs on a server that was a primary when the connection was opened.
 //   - A command is retried only if no server has executed it: it was never sent, or it was refused with READONLY.
 //   - When the tracking connection reaches another server, or the server reports that it is not a primary, new commands
-//     use new connections immediately.
-//     Commands in flight and subscriptions have [Options.Timeout] to finish before their connections are closed.
-//   - Nothing else ends a running call or a subscription, so they outlast a stall as they do in rueidis (term.go).
+//     use new connections immediately. Commands in flight and subscriptions have [Options.Timeout] to finish before
+//     their connections are closed.
+//   - Nothing else ends a running call or a subscription, so they survive a stall of the server, as they do in rueidis
+//     (term.go).
 //
 // A server is identified by its run ID, never by its address. A user whose ACL denies INFO cannot read the run ID.
 // Only the role is known then, so new commands use new connections whenever a tracking connection becomes live.

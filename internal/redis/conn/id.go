@@ -13,7 +13,7 @@ type ID struct {
 	Replica  bool   // the server reports that it is not a primary
 	Sentinel bool
 
-	roleUnsafe bool // see reply.RoleDropsOutput
+	roleUnsafe bool // ROLE can make this server drop replies: see reply.RoleDropsOutput
 }
 
 // Same reports whether two connections are known to have reached the same server.
@@ -53,8 +53,8 @@ func NotSent(err error) bool {
 	return ok
 }
 
-// Misdirected reports whether a command was not sent because the address leads to the wrong server.
-// That may be temporary.
+// Misdirected reports whether a command was not sent because the address leads to a replica or to another server than
+// the tracking connection's. That is usual during a failover, so a retry may succeed.
 func Misdirected(err error) bool {
 	return NotSent(err) && (errors.Is(err, ErrWrongServer) || errors.Is(err, ErrNotPrimary))
 }

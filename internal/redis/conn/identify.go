@@ -45,8 +45,8 @@ func dialAndIdentify(ctx context.Context, option *rueidis.ClientOption) (*conn, 
 	return c, err
 }
 
-// isRefusal reports whether dialAndIdentify failed with an error reply or without credentials.
-// No reply is outstanding then.
+// isRefusal reports whether dialAndIdentify failed with an error reply or for lack of credentials, and not with a
+// network error. The connection then has no outstanding reply, and can still be used.
 func isRefusal(err error) bool {
 	_, isReply := secret.AsType[reply.HandshakeError](err)
 	return isReply || errors.Is(err, errCredentials)

@@ -6,22 +6,23 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// A KeyTracking is a tracking connection without BCAST. A read on it registers its keys: the server pushes the next
-// change of each. Package tracking implements it. All methods may be called from any goroutine.
+// A KeyTracking is a tracking connection in per-key mode, without BCAST. A read on it registers its keys: the server
+// pushes the next change of each. Package tracking implements it. All methods may be called from any goroutine.
 type KeyTracking interface {
 	// Read sends reads in one round trip. It fails at once if the connection is down, or has too many unanswered reads.
 	Read(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult
 
-	// AllowsMGET reports whether Read may send MGET.
+	// AllowsMGET reports whether Read may send MGET. Redis before 7.0 can corrupt that reply on a tracking connection.
 	AllowsMGET() bool
 
-	// MarkLate makes Prompt false until the server has answered all reads that were sent so far.
+	// MarkLate records that a read has waited too long. Prompt then returns false, so that reads use data connections,
+	// until the server has answered all reads that were sent so far.
 	MarkLate()
 
-	// Prompt reports whether the connection is neither down nor late.
+	// Prompt reports whether reads should use the connection: it is up, and has caught up since the last MarkLate.
 	Prompt() bool
 
-	// Progress returns the connection's totals.
+	// Progress returns how many reads the connection has sent and had answered, and how many bytes it has received.
 	Progress() Progress
 }
 
@@ -31,8 +32,8 @@ type Progress struct {
 	Bytes          int64
 }
 
-// minTransfer is how many bytes count as a running transfer. A few pushes must not, because they also arrive on a
-// connection whose commands are lost.
+// minTransfer is how many received bytes show that a large reply is arriving. A few pushes must not reach this size,
+// because pushes also arrive on a connection whose commands are being lost.
 const minTransfer = 16 << 10
 
 // TransfersSince reports whether a part of a large reply has arrived since an earlier Progress.

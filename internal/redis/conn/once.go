@@ -12,8 +12,8 @@ import (
 // ErrNoRunID means that this user cannot read the server's run ID.
 var ErrNoRunID = errors.New("the server does not tell its run ID")
 
-// Once builds a command for the current server's run ID, and sends it at most once, to that server only.
-// A READONLY reply rotates the connections, as it does for the commands of the Client.
+// Once builds a command with the current server's run ID, and sends it at most once, to that server only. After a
+// READONLY reply the Pinned replaces its connections, as it does for the commands of the Client.
 func (p *Pinned) Once(
 	ctx context.Context, command func(b rueidis.Builder, run string) rueidis.Completed,
 ) rueidis.RedisResult {

@@ -20,9 +20,9 @@ type Options struct {
 	// server.
 	Timeout time.Duration
 
-	// Doubt receives evidence against a live tracking connection: its server has refused a write, or the address now
-	// leads to another primary. It runs on the goroutine of a command, possibly several times, and should replace the
-	// tracking connection. Default: none.
+	// Doubt is called when the live tracking connection seems to be on the wrong server: its server has refused a
+	// write, or the address now leads to another primary. Doubt should make the tracker reconnect. It runs on the
+	// goroutine of a command, possibly several times. Default: none.
 	Doubt func(evidence error)
 
 	// Fixed means that the address belongs to one server, like an address from a cluster or a sentinel.
@@ -54,14 +54,14 @@ type Pinned struct {
 	term     atomic.Pointer[term]
 	retired  sync.WaitGroup
 
-	avoidsRole atomic.Bool // ROLE is refused or unsafe, so the role comes from HELLO
-	identified atomic.Bool // a connection has shown whether ROLE is safe
+	avoidsRole atomic.Bool // ROLE is denied or unsafe on this server, so the role comes from HELLO
+	identified atomic.Bool // a connection has reported the version, which says whether ROLE is safe
 
 	mu           sync.Mutex
 	dialed       ID          // the server that the tracking connection reached last
 	live         atomic.Bool // the tracking connection is live; set under mu
 	failure      dialFailure
-	ignoreRunIDs bool        // see disableRunIDs
+	ignoreRunIDs bool        // a proxy invents run IDs: see disableRunIDs
 	closed       atomic.Bool // set under mu
 }
 
@@ -89,13 +89,16 @@ func New(options Options) (*Pinned, error) {
 // It always returns the same client, which is valid until Close.
 func (p *Pinned) Client() *Client { return &p.client }
 
-// FailFast is Client for commands that have a fallback. They wait only briefly for the address to lead to a primary.
+// FailFast is Client for commands that have a fallback, such as a read that can call the loader. During a failover they
+// wait at most failFastTimeout for the address to lead to a primary.
 func (p *Pinned) FailFast() *Client { return &p.failFast }
 
-// failFastTimeout is longer than it takes to open a new tracking connection to an available server.
+// failFastTimeout limits the retries of the FailFast client. It is long enough for the tracking connection to move to a
+// new primary that is available.
 const failFastTimeout = 50 * time.Millisecond
 
-// hasAddress is false behind a client from Retrying, which finds its servers by itself.
+// hasAddress reports whether the Pinned dials an address itself. It is false for a client from Retrying, which wraps a
+// client that finds its own servers.
 func (p *Pinned) hasAddress() bool { return p.options.Redis.InitAddress != nil }
 
 func (p *Pinned) address() string { return p.options.Redis.InitAddress[0] }
@@ -120,16 +123,16 @@ func (p *Pinned) RunID() string {
 	return p.current.Load().server.Run
 }
 
-// moveOn is rotate after a proof that the pinned server is not the primary. It also ends the running calls and the
-// subscriptions. The caller holds mu.
+// moveOn switches to new connections once the pinned server is known not to be the primary. Unlike rotate alone, it
+// also ends the running calls and the subscriptions, after Options.Timeout. The caller holds mu.
 func (p *Pinned) moveOn(server ID) {
 	if !p.closed.Load() && p.hasAddress() {
 		p.rotate(server, p.endTerm())
 	}
 }
 
-// rotate starts a new connSet, pinned to server or, for the zero ID, to the first primary that it reaches.
-// The current one belongs to t. The caller holds mu.
+// rotate sends new commands to a new connSet, which is pinned to server or, for the zero ID, to the first primary that
+// it reaches. Running calls on the old connSet may go on until t ends. The caller holds mu.
 func (p *Pinned) rotate(server ID, t *term) {
 	before := p.current.Load()
 	unchanged := before.fresh && server == before.server
@@ -146,7 +149,8 @@ func (p *Pinned) rotate(server ID, t *term) {
 	}
 }
 
-// endTerm gives the subscriptions, and the calls on retired connSets, Timeout to finish. It returns their term.
+// endTerm starts a new term, and returns the one that has ended. The subscriptions, and the calls on retired connSets,
+// then have Options.Timeout to finish.
 func (p *Pinned) endTerm() (ended *term) {
 	ended = p.term.Swap(newTerm())
 	if subscriptions := ended.close(); subscriptions != nil {
@@ -155,13 +159,14 @@ func (p *Pinned) endTerm() (ended *term) {
 	return ended
 }
 
-// retire drains a connSet in the background.
+// retire stops new calls on a connSet, and closes its connections in the background once they are idle.
 func (p *Pinned) retire(conns *connSet, t *term) {
 	conns.retire()
 	p.retired.Go(func() { conns.drain(t, p.options.Timeout) })
 }
 
-// onReadOnly handles a write that the server of a connSet has refused.
+// onReadOnly handles a READONLY reply, which shows that the server was demoted. It replaces the connections, and asks
+// for a new tracking connection.
 func (p *Pinned) onReadOnly(conns *connSet, refusal error) {
 	p.mu.Lock()
 	demoted := p.current.Load() == conns && !p.options.Replica
@@ -175,7 +180,8 @@ func (p *Pinned) onReadOnly(conns *connSet, refusal error) {
 	}
 }
 
-// Saturated reports whether a command with a LimitedKey would have to wait for an exclusive connection.
+// Saturated reports whether the library's own commands already use maxExclusive exclusive connections, so that another
+// would have to wait.
 func (p *Pinned) Saturated() bool {
 	if p == nil {
 		return false
@@ -201,8 +207,8 @@ func (p *Pinned) Close() {
 	p.retired.Wait()
 }
 
-// CloseWithin is Close, except that the end of ctx or of closeGrace aborts the connections.
-// rueidis waits that long on each, one after the other.
+// CloseWithin is Close, but aborts the connections when ctx ends or after closeGrace. On an unresponsive server,
+// rueidis would wait closeGrace for each connection in turn.
 func (p *Pinned) CloseWithin(ctx context.Context) {
 	if p == nil {
 		return

@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	// dialsToConfirm is how often an address must lead to the same wrong server before that counts.
-	// A load balancer or a name with several addresses leads to a different server each time.
+	// dialsToConfirm is how many dials must reach the same wrong server before the address counts as moved. One is not
+	// enough, because a load balancer or a name with several addresses leads to a different server each time.
 	dialsToConfirm = 3
-	// maxDials bounds the attempts while the servers differ.
+	// maxDials limits the dials for one connection while the address keeps leading to different wrong servers.
 	maxDials = 8
 )
 
@@ -25,7 +25,8 @@ func (p *Pinned) Dial(ctx context.Context) (net.Conn, error) {
 	return conns.redis.(*connector).add(c, false, err)
 }
 
-// dial opens a connection to the server of a connSet. It dials again while the address leads to varying servers.
+// dial opens a connection to the server of a connSet. If the address leads to another server, dial closes that
+// connection and tries again, up to maxDials times.
 func (p *Pinned) dial(caller context.Context, conns *connSet) (*conn, error) {
 	ctx, cancel := withDialTimeout(caller, p.options.Redis.Dialer.Timeout)
 	defer cancel()
@@ -35,7 +36,7 @@ func (p *Pinned) dial(caller context.Context, conns *connSet) (*conn, error) {
 	if err := p.backoffError(); err != nil {
 		return nil, &DialError{err}
 	}
-	rejected := make(map[string]int) // connections, by run ID
+	rejected := make(map[string]int) // the number of rejected connections, by run ID
 	for dials := 1; ; dials++ {
 		c, err := p.dialAndVerify(ctx)
 		if err != nil {
@@ -137,7 +138,7 @@ func (p *Pinned) onWrongServer(server ID, conns *connSet, refusal error) {
 	switch {
 	case demoted:
 		p.moveOn(ID{})
-	case !server.Replica && !live: // no tracking connection vouches for the pinned server
+	case !server.Replica && !live: // without a tracking connection to stay with, follow the new primary
 		p.moveOn(server)
 	}
 	p.mu.Unlock()

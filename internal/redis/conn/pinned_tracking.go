@@ -8,13 +8,14 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// TrackingOption returns the option for the tracking connection. Each connection dialed with it identifies its server.
+// TrackingOption returns the rueidis option for dialing the tracking connection. Each such dial tells the Pinned which
+// server it has reached, so that Live can move the data connections there.
 func (p *Pinned) TrackingOption() rueidis.ClientOption {
 	return identifying(p.options.Redis, p.onTrackingDial)
 }
 
-// ReportRunID is TrackingOption without a Pinned.
-// Before each connection is used, reached receives the run ID, or "" if it is unknown.
+// ReportRunID returns an option that asks the server of each new connection for its run ID. reached receives the run
+// ID, or "" if it is unknown, before the connection is used.
 func ReportRunID(redis rueidis.ClientOption, reached func(run string)) rueidis.ClientOption {
 	return identifying(ShareCredentials(redis, Renewal{}), func(c *conn, err error) {
 		if err != nil {
@@ -33,13 +34,13 @@ func identifying(redis rueidis.ClientOption, reached func(*conn, error)) rueidis
 		c, err := dialAndIdentify(ctx, &redis)
 		if c != nil && err != nil && !isRefusal(err) {
 			_ = c.Close()
-			c = nil // late replies would be taken for those of later commands
+			c = nil // late replies to the failed identification would be matched to later commands
 		}
 		reached(c, err)
 		if c == nil {
 			return nil, err
 		}
-		return c, nil // after a refusal, the tracking connection's own handshake gets the error
+		return c, nil // after a refusal, the tracker's own handshake reports the same error
 	}
 	return option
 }
@@ -63,8 +64,12 @@ func (p *Pinned) onTrackingDial(c *conn, err error) {
 	}
 }
 
-// Live records that the latest tracking connection is live, and that its server is a primary.
-// Call it before anything relies on that. After it returns, no command starts on another server.
+// Live records that the latest tracking connection is live, and that its server is a primary. After Live returns, no
+// command starts on another server. Call it before L1 caches anything under the new connection. Otherwise:
+//
+//  1. After a failover, the tracking connection reaches the new primary.
+//  2. A read on an old data connection gets the old primary's value, and L1 caches it.
+//  3. The new primary has already changed that key, so no push ever evicts the value.
 func (p *Pinned) Live() {
 	if p == nil {
 		return
@@ -77,7 +82,7 @@ func (p *Pinned) Live() {
 	switch current := p.current.Load(); {
 	case current.fresh:
 		current.pinTo(server)
-	case server.Run == "" || current.server.Run == "": // it may be the same server
+	case server.Run == "" || current.server.Run == "": // maybe the same server, so let running calls finish
 		p.rotate(server, p.term.Load())
 	case !server.Same(current.server):
 		p.moveOn(server)
@@ -98,8 +103,8 @@ func (p *Pinned) Lost(demoted bool) {
 	}
 }
 
-// Vouch is Live for a tracking connection to another server, which knows that the server with this run ID is a primary.
-// If that is not the pinned server, Vouch does nothing and reports false.
+// Vouch is Live for a node whose tracking connection goes to a replica (FollowReplicas). run is the run ID of that
+// replica's primary. If that is not the pinned server, Vouch does nothing and reports false.
 func (p *Pinned) Vouch(run string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

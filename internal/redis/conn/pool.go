@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	// maxExclusive is how many exclusive connections the commands with a LimitedKey use at once.
+	// maxExclusive is how many exclusive connections the library's own commands (see LimitedKey) may use at once.
 	maxExclusive = 32
 
 	// idleConnections is how many exclusive connections stay open without traffic, unless
 	// ClientOption.BlockingPoolMinSize is set.
 	idleConnections = 4
 
-	// trimInterval is how long an exclusive connection must be unneeded before it is closed.
-	// It closes within two intervals.
+	// trimInterval is how often surplus exclusive connections are closed. A connection that is no longer needed closes
+	// after one to two intervals.
 	trimInterval = 20 * time.Second
 )
 
@@ -32,23 +32,23 @@ type pool struct {
 	owner       *connector
 	base        int32 // connections that stay open without traffic
 	dialTimeout time.Duration
-	slots       chan struct{} // one for each running command with a LimitedKey
+	slots       chan struct{} // a semaphore: one token for each running command with a LimitedKey
 
-	open atomic.Int32 // connections
+	open atomic.Int32 // the number of open connections
 	busy atomic.Int32 // callers that hold a connection or wait for one
-	peak atomic.Int32 // of busy, since the last trim
+	peak atomic.Int32 // the highest value of busy since the last trim
 
 	dedicating atomic.Int32 // running calls of rueidis's Dedicate
 
 	mu      sync.Mutex
-	dials   int            // in the background; never fewer than waiting
-	waiting []chan<- error // oldest first
-	timer   *time.Timer    // runs while open exceeds base
+	dials   int            // running background dials; never fewer than len(waiting)
+	waiting []chan<- error // the callers that wait for a dial, oldest first
+	timer   *time.Timer    // calls trim; runs while open exceeds base
 }
 
-// LimitedKey is the context key that marks the library's own commands, with any value but nil.
-// Their exclusive connections are limited, unlike those of a user's blocking commands.
-// The commands must not really block, because they may have to share a connection.
+// LimitedKey is the context key that marks the library's own commands, with any value but nil. They use at most
+// maxExclusive exclusive connections, whereas a user's blocking commands have no limit. A marked command must not
+// really block, as BLPOP does, because it may fall back to a shared connection.
 type LimitedKey struct{}
 
 func (p *pool) init(owner *connector, option *rueidis.ClientOption) {
@@ -58,7 +58,8 @@ func (p *pool) init(owner *connector, option *rueidis.ClientOption) {
 	p.slots = make(chan struct{}, maxExclusive)
 }
 
-// counts reports whether a dial adds a connection to the pool. Dedicate takes no context, and so states no purpose.
+// counts reports whether a dial with this purpose adds a connection to the pool. rueidis's Dedicate takes no context,
+// so a dial without a purpose counts while a Dedicate is running.
 func (p *pool) counts(dial purpose) bool {
 	return dial == growPool || dial == unstated && p.dedicating.Load() > 0
 }
@@ -113,8 +114,8 @@ func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis
 	}
 }
 
-// acquireSlot waits until n commands may have an exclusive connection.
-// Commands that can share one wait for a quarter of their time.
+// acquireSlot waits until a pipeline of n commands may take an exclusive connection. If the pipeline could use a shared
+// connection instead, acquireSlot gives up after a quarter of the time until ctx's deadline.
 func (p *pool) acquireSlot(ctx context.Context, n int) bool {
 	select {
 	case p.slots <- struct{}{}:
@@ -144,8 +145,8 @@ func (p *pool) forSharing(commands []rueidis.Completed) []rueidis.Completed {
 	})
 }
 
-// await waits until a dial has ended.
-// A dial whose caller has left serves the next caller, so impatient callers cause no further dials.
+// await waits until a background dial has ended, and starts one if necessary. A dial whose caller has left serves the
+// next caller, so callers with short deadlines do not pile up dials.
 func (p *pool) await(ctx context.Context) error {
 	turn := make(chan error, 1)
 	p.mu.Lock()
@@ -178,10 +179,10 @@ func (p *pool) dial() {
 	var err error
 	if c.pipelining {
 		err = c.Client.Do(c.withPurpose(ctx, growPool), c.B().Arbitrary("PING").Blocking()).NonRedisError()
-	} else { // commands then use a second pool, which trim does not reach
+	} else { // without pipelining, commands use a second pool of rueidis, which trim does not reach
 		err = c.Client.Do(c.withPurpose(ctx, openUnpooled), c.B().Ping().Build()).NonRedisError()
 	}
-	if isUnconnected(err) { // rueidis keeps only the latest error of all dials
+	if isUnconnected(err) { // another caller's refused dial: rueidis keeps only the latest error of all dials
 		err = nil
 	}
 	p.mu.Lock()
@@ -216,7 +217,7 @@ func (p *pool) take() (_ rueidis.DedicatedClient, release func()) {
 	return p.owner.Client.Dedicate()
 }
 
-// A dedicated connection stops counting as busy when it is released or closed.
+// dedicated wraps a dedicated connection, so that Close, like the release function, stops counting it as busy.
 type dedicated struct {
 	rueidis.DedicatedClient
 	leave func()
@@ -244,7 +245,7 @@ func (p *pool) scheduleTrim() {
 	}
 }
 
-// trim closes the connections beyond the base that the last interval has not needed.
+// trim closes idle connections, down to the peak demand of the last interval, but not below base.
 func (p *pool) trim() {
 	var closing sync.WaitGroup
 	peak := p.peak.Swap(p.busy.Load())

@@ -11,8 +11,8 @@ import (
 // A purpose says what a call of rueidis is for, and so what happens if rueidis dials during that call. It travels as
 // a value of the call's context, which rueidis passes to ClientOption.DialCtxFn.
 //
-// A purpose decides only which goroutine waits for a dial, and whether the pool counts the connection. It has no say
-// in which server a connection reaches. A dial that has lost its purpose works as it does in plain rueidis.
+// A purpose decides only which goroutine waits for a dial, and whether the pool counts the connection. It does not
+// affect which server a connection reaches. A dial without a purpose works as it does in rueidis alone.
 type purpose uint8
 
 const (
@@ -37,7 +37,7 @@ func purposeOf(ctx context.Context) purpose {
 type callContext struct {
 	context.Context
 	purpose purpose
-	never   <-chan struct{} // the connector's: a package-level channel would stop the clock of a synctest bubble
+	never   <-chan struct{} // from the connector, because a package-level channel would stop a synctest bubble's clock
 }
 
 // withPurpose returns the context for one call of rueidis.
@@ -52,8 +52,8 @@ func (c *callContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// Deadline is hidden on a shared connection. With a deadline, rueidis runs a lone command synchronously and closes the
-// connection on timeout, which fails the later commands.
+// Deadline hides the caller's deadline from rueidis on a shared connection. With a deadline, rueidis runs a lone
+// command synchronously and closes the connection on timeout, which would fail other callers' commands.
 func (c *callContext) Deadline() (deadline time.Time, ok bool) {
 	if c.purpose == useShared || c.purpose == openShared {
 		return time.Time{}, false
@@ -63,8 +63,8 @@ func (c *callContext) Deadline() (deadline time.Time, ok bool) {
 
 func (c *callContext) Done() <-chan struct{} {
 	if c.purpose == openShared {
-		// Only Err reports that the caller has left. The handshake watches Done, and a command first checks Err.
-		// So the connection is completed, and the command is not sent late.
+		// Hide the cancellation from Done, but not from Err. rueidis's handshake watches Done, so the connection is
+		// completed. A command first checks Err, so it is not sent after its caller has left.
 		return c.never
 	}
 	done := c.Context.Done()
@@ -89,8 +89,8 @@ func unconnected(results []rueidis.RedisResult) bool {
 	return true
 }
 
-// mayNeedDial is unconnected, and also true for a pipeline of Pub/Sub and other commands that rueidis has refused.
-// Without a connection, rueidis takes the server for one without RESP3. The real answer comes after a dial.
+// mayNeedDial reports whether a pipeline has failed only for lack of a connection. That includes ErrRESP2PubSubMixed,
+// because rueidis assumes RESP2 while it has no connection, and then refuses to mix Pub/Sub with other commands.
 func mayNeedDial(results []rueidis.RedisResult) bool {
 	return unconnected(results) || errors.Is(results[0].NonRedisError(), rueidis.ErrRESP2PubSubMixed)
 }

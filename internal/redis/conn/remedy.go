@@ -19,7 +19,7 @@ func Remedy(err error) string {
 	return ""
 }
 
-// TLSRemedy is Remedy for the failures of TLS that waiting does not cure.
+// TLSRemedy returns what to do about a TLS error that a retry will not cure, or "" for any other error.
 func TLSRemedy(err error) string {
 	if _, ok := secret.AsType[*tls.CertificateVerificationError](err); ok {
 		return "check the server's certificate, and RootCAs and ServerName of the TLSConfig"

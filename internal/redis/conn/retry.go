@@ -73,12 +73,13 @@ func (r *retrier) wait(ctx context.Context) bool {
 	return !now.Add(pause).After(r.until) && background.Pause(ctx, pause) == nil
 }
 
-// savedCommands can be sent again after rueidis has recycled the originals.
+// savedCommands is a copy of a pipeline's arguments, for a retry after READONLY. rueidis recycles the original commands
+// once they are answered.
 type savedCommands struct {
-	all   []string // the memory of parts
+	all   []string // the backing array of parts
 	parts [][]string
 	reads []bool
-	flags Flags // of all commands
+	flags Flags // applied to every rebuilt command
 }
 
 var spareSaved = sync.Pool{New: func() any { return new(savedCommands) }}
@@ -113,7 +114,8 @@ func (c *Client) save(commands []rueidis.Completed) *savedCommands {
 	return saved
 }
 
-// maxSpareArguments keeps the memory of a huge pipeline out of the pool.
+// maxSpareArguments is the size above which savedCommands are not reused, so that spareSaved does not retain a huge
+// pipeline.
 const maxSpareArguments = 1024
 
 // release lets another call reuse the memory. It may be called on nil.
@@ -140,8 +142,8 @@ func (s *savedCommands) rebuild(
 	return commands, positions
 }
 
-// mayWrite reports whether a command may be a write.
-// rueidis does not mark a read as read-only if it has its own connection.
+// mayWrite reports whether a command may be a write. It also checks the name, because a read that is flagged Blocking,
+// to get an exclusive connection, cannot be flagged read-only.
 func mayWrite(command *rueidis.Completed) bool {
 	return !command.IsReadOnly() && !slices.Contains([]string{"GET", "MGET", "PTTL", "TYPE"}, command.Commands()[0])
 }

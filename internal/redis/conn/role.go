@@ -19,9 +19,9 @@ func FromPrimary(ctx context.Context) context.Context {
 // IsFromPrimary reports whether ctx comes from FromPrimary.
 func IsFromPrimary(ctx context.Context) bool { return ctx.Value(fromPrimaryKey{}) != nil }
 
-// needsRoleCheck reports whether to send ROLE with the commands: on the caller's request, or because no tracking
-// connection knows the role.
-// A cluster client never needs the check, because any node might answer it, and a replica redirects readers.
+// needsRoleCheck reports whether to send ROLE with the commands: because ctx comes from FromPrimary, or because no live
+// tracking connection is checking the role. A cluster client never needs the check, because any node might answer ROLE,
+// and a cluster's replica redirects reads anyway.
 func (c *Client) needsRoleCheck(ctx context.Context, conns *connSet, commands []rueidis.Completed) bool {
 	p := c.pinned
 	if conns.cluster || p.options.Replica {

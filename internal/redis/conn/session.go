@@ -53,7 +53,7 @@ func ShareCredentials(option rueidis.ClientOption, renewal Renewal) rueidis.Clie
 	return option
 }
 
-// issuers are the issuers of one option.
+// issuers holds one issuer of credentials for each server that a rueidis option dials.
 type issuers struct {
 	renewal Renewal
 	ask     func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error)
@@ -62,7 +62,7 @@ type issuers struct {
 	byAddress map[string]*issuer
 }
 
-// dial opens a connection, and gives it a session unless it has one.
+// dial opens a connection and gets its credentials, unless an inner ShareCredentials has already done so.
 func (all *issuers) dial(ctx context.Context, to rueidis.ClientOption) (net.Conn, error) {
 	raw, err := Dial(ctx, to)
 	if err != nil || sessionOf(raw.RemoteAddr()) != nil {
@@ -100,8 +100,8 @@ func (all *issuers) join(address string, remote net.Addr, timeout time.Duration)
 	return s
 }
 
-// A session is the credentials of one connection.
-// It is also the connection's remote address, because rueidis tells AuthCredentialsFn nothing else about a connection.
+// A session holds the credentials of one connection. It also poses as the connection's remote address, because that
+// address is all that rueidis passes to AuthCredentialsFn, which must find the session.
 type session struct {
 	net.Addr
 	issuer *issuer
@@ -109,10 +109,10 @@ type session struct {
 	cancel context.CancelFunc
 	ended  sync.Once
 
-	first   *grant // for the handshake
+	first   *grant // the credentials for the handshake
 	err     error  // why first is not valid
 	greeted atomic.Bool
-	current atomic.Pointer[grant] // the last that the connection was given
+	current atomic.Pointer[grant] // the credentials that the connection got last
 }
 
 // newSession waits for the credentials of the handshake, until ctx ends.
@@ -144,8 +144,8 @@ func (s *session) credentials() (credentials rueidis.AuthCredentials, err error)
 	return credentials, nil
 }
 
-// renew never fails, because rueidis would close the connection. If there is nothing new, it returns empty
-// credentials, for which no AUTH is sent.
+// renew returns new credentials for a live connection. It never fails, because rueidis would close the connection. If
+// there is nothing new, it returns empty credentials, for which rueidis sends no AUTH.
 func (s *session) renew() rueidis.AuthCredentials {
 	latest, next := s.issuer.renew(s.ctx)
 	nothingNew := rueidis.AuthCredentials{RefreshAfter: next}
@@ -186,7 +186,7 @@ func Rejected(remote net.Addr, refusal error) {
 	}
 }
 
-// A sessionConn is a connection with a session.
+// A sessionConn is a connection whose RemoteAddr is its session, and whose Close ends that session.
 type sessionConn struct {
 	net.Conn
 	session *session

@@ -8,20 +8,23 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// PromptCancelKey is the context key of commands that never wait for a shared connection on the caller's goroutine.
-// Other commands do so in one case: their connection has broken, and another caller begins to dial it at that instant.
+// PromptCancelKey is the context key that marks a command that must return as soon as its context ends. Such a command
+// uses a shared connection from another goroutine. An unmarked command may run on the caller's goroutine, where rueidis
+// ignores the context if another caller has just begun to redial the connection.
 type PromptCancelKey struct{}
 
-// A sender sends n commands with a context.
+// A sender sends a call's commands with the given context, and returns one result for each.
 type sender func(context.Context) []rueidis.RedisResult
 
-// enterShared counts a call until leaveShared. It reports whether no other call uses a single server's shared
-// connections. Such a call takes the first connection: rueidis would pick one at random, and might have to dial it.
+// enterShared counts a call until leaveShared. It reports whether the client has one server and no other call is using
+// its shared connections. Such a call should take the first connection, because rueidis would pick one at random, and
+// might have to dial it.
 func (c *connector) enterShared() (alone bool) { return c.sharing.Add(1) == 1 && c.single }
 
 func (c *connector) leaveShared() { c.sharing.Add(-1) }
 
-// OnFirstConnection makes rueidis send a command, or a pipeline that starts with it, like a command without keys.
+// OnFirstConnection makes rueidis send a command, or a pipeline that starts with it, on the first of its shared
+// connections. rueidis does that for a command without keys, so the function removes the slot.
 func OnFirstConnection(command rueidis.Completed) rueidis.Completed { return command.SetSlot("") }
 
 // mayTryShared reports whether a command may use a shared connection on the caller's goroutine.
@@ -54,7 +57,7 @@ func (c *connector) sendShared(ctx context.Context, n int, missing bool, send se
 		}
 		opening := c.withPurpose(lent, openShared)
 		results := send(opening)
-		for unconnected(results) && !c.isClosed() { // the command has waited for the refused dial of another caller
+		for unconnected(results) && !c.isClosed() { // rueidis has returned the error of another caller's refused dial
 			results = send(opening)
 		}
 		c.connecting.Add(-1)

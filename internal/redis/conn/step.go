@@ -1,6 +1,6 @@
 package conn
 
-// Values of tracking.LinkError.Step on which other packages decide.
+// The values of tracking.LinkError.Step that other packages compare, to learn why a tracking connection was dropped.
 const (
 	StepConnection = "connection"    // the tracking connection has closed
 	StepHeartbeat  = "heartbeat"     // a heartbeat got no reply

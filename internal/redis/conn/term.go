@@ -7,11 +7,13 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// A term lasts until the server is proven to be demoted or replaced. Without run IDs it can span several connSets,
-// because a new tracking connection may have reached another server, or just the same one after a stall.
+// A term is the period in which a Pinned has no proof that its server was demoted or replaced. Running calls and
+// subscriptions are ended only with their term. Without run IDs, a term can span several connSets, because a new
+// tracking connection may have reached either another server or the same one after a stall.
 //
-// Subscriptions belong to the term, so an UNSUBSCRIBE finds them in any connSet. They have a connection of their
-// own, because a slow handler stops the reading of that connection, and the handler may wait for a reply itself.
+// Subscriptions belong to the term, so an UNSUBSCRIBE still finds them after the connSet has changed. They have a
+// connection of their own, because a slow message handler blocks its connection, and the handler may itself wait for a
+// reply.
 type term struct {
 	ended context.Context
 	end   context.CancelFunc
@@ -37,13 +39,13 @@ func (p *Pinned) acquireSubscriptions() *connSet {
 	return p.acquire()
 }
 
-// subscriptionsOf returns the connections for the subscriptions of a term, or nil after its end.
-// The current connSet decides which servers they may reach.
+// subscriptionsOf returns the connections for the subscriptions of a term, and creates them at the first call. It
+// returns nil if the term has ended without any. They may reach only the server of the current connSet.
 func (p *Pinned) subscriptionsOf(t *term) *connSet {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.subscriptions == nil && t.ended.Err() == nil {
-		// New has accepted the same options.
+		// connect cannot fail, because New has accepted the same options.
 		t.subscriptions, _ = p.connect(func(ctx context.Context) (*conn, error) { return p.dial(ctx, p.current.Load()) })
 	}
 	return t.subscriptions

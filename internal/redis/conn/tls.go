@@ -11,8 +11,8 @@ import (
 	"weak"
 )
 
-// A derivedName is a ServerName that came from a URL's first host.
-// Unlike one that the user has set, it need not fit the other servers.
+// A derivedName is a TLS ServerName that ParseURL took from a URL's first host. Unlike a name that the user has set, it
+// may not match the certificates of the deployment's other servers.
 type derivedName struct {
 	name     string
 	ownHosts sync.Map // the hosts whose last certificate was valid only for their own name
@@ -29,9 +29,9 @@ func AcceptOwnNames(config *tls.Config) {
 	runtime.AddCleanup(config, func(key weak.Pointer[tls.Config]) { derivedNames.Delete(key) }, key)
 }
 
-// dialTLS verifies the server under ServerName first, because a cluster or a sentinel may announce addresses that no
-// certificate names. After AcceptOwnNames, a certificate that fits only the other name causes a second dial.
-// Later dials of that host start with that name.
+// dialTLS dials with TLS. It verifies the certificate against ServerName first, because a cluster or a sentinel may
+// announce IP addresses that no certificate names. After AcceptOwnNames, a certificate that matches only the dialed
+// host causes a second dial with that name. Later dials of the host start with the name that worked.
 func dialTLS(ctx context.Context, dialer *net.Dialer, config *tls.Config, address string) (net.Conn, error) {
 	dial := func(config *tls.Config) (net.Conn, error) {
 		return (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext(ctx, "tcp", address)
