@@ -16,12 +16,12 @@ var ErrCircuitOpen = errors.New("nearcache: Redis did not reply a moment ago")
 // Without it, every read in an outage would wait for its own timeout before it calls its loader.
 type Circuit struct {
 	timeout   time.Duration
-	probe     func(key string) // must not block
-	nextProbe atomic.Int64     // 0 while closed
+	probe     func(key string) // starts a test read in the background; must not block
+	nextProbe atomic.Int64     // the localcache.Instant of the next probe; 0 while the circuit is closed
 }
 
 // Allow returns ErrCircuitOpen while reads should skip the server. Once per timeout it probes the server in the
-// background, with a key beside the given one.
+// background, by reading a nonexistent key in the same slot as key.
 func (c *Circuit) Allow(key string) error {
 	next := c.nextProbe.Load()
 	if next == 0 {
@@ -46,7 +46,7 @@ func (c *Circuit) Close() {
 
 func (c *Circuit) open() { c.nextProbe.CompareAndSwap(0, int64(localcache.Now())) }
 
-// probeCircuit makes a read whose reply closes the circuit.
+// probeCircuit reads a nonexistent key in the background. Any reply closes the circuit breaker.
 func (c *Client) probeCircuit(key string) {
 	absent := c.AbsentKey(key)
 	c.fetches.spawn(func() { c.fetchOne(context.Background(), fetch{key: absent, exclusive: c.hasExclusive()}) })

@@ -22,11 +22,12 @@ import (
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-// A Router knows the other servers of a node.
+// A Router tells a Client about the rest of the deployment, so that a command can follow a redirection to another
+// server.
 type Router interface {
-	Slotted() bool              // the keys of one command must share a slot
-	Redirector() rueidis.Client // finds a key's server by itself; nil if there is only one server
-	Refresh()                   // the topology may have changed; it must not block
+	Slotted() bool              // reports a cluster, where the keys of one command must share a slot
+	Redirector() rueidis.Client // returns a client that finds a key's server by itself; nil for a single server
+	Refresh()                   // asks for the topology again, which may have changed; must not block
 	IsClosed() bool
 }
 
@@ -36,16 +37,17 @@ type Config struct {
 	Address      string
 	Redis        rueidis.Client // nil without Redis
 	Pinned       *conn.Pinned   // the connections of a primary; otherwise nil
-	Replica      bool           // failed reads are not retried, because the primary answers sooner
+	Replica      bool           // the server is a replica: failed reads are not retried, but go to the primary
 	SharedOnly   bool           // no command gets an exclusive connection
-	LongestWrite time.Duration  // bounds a large write that goes on without its caller
-	Unreachable  func() bool    // reports whether the tracking connection is down too
-	Silent       func() bool    // reports whether its heartbeats are unanswered too; may be nil
+	LongestWrite time.Duration  // the timeout of a large write, which may outlast its caller
+	Unreachable  func() bool    // reports whether the server is known to be down, as by a lost tracking connection
+	Silent       func() bool    // reports whether the server has stopped answering heartbeats; may be nil
 	CacheOf      func(key string) (prefix string)
 	AbsentKey    func(key string) string // returns a key that does not exist, with the same slot and prefix
 	Router       Router
 
-	// Registers reports whether reads of a key register it. It is nil without per-key tracking: see registrar.go.
+	// Registers reports whether a key is under a tracked prefix, so that its reads should use the tracking connection.
+	// It is nil without per-key tracking: see registrar.go.
 	Registers func(key string) bool
 }
 
@@ -60,12 +62,12 @@ type Client struct {
 	registrar *registrar // nil without per-key tracking
 	batcher   batcher
 	fetches   fetchQueue
-	inFlight  atomic.Int32  // round trips
-	exclusive atomic.Int32  // see AcquireExclusive
-	usual     atomic.Int64  // see UsualRoundTrip
-	slow      period        // a write has timed out less than RemoteTimeout ago
-	large     period        // see expectsLarge
-	retries   chan struct{} // a semaphore: see retryExclusive
+	inFlight  atomic.Int32  // the number of running round trips
+	exclusive atomic.Int32  // the number of callers between AcquireExclusive and ReleaseExclusive
+	usual     atomic.Int64  // the result of UsualRoundTrip, in nanoseconds
+	slow      period        // active for RemoteTimeout after a write got no reply
+	large     period        // active for a minute after a large value: see large.go
+	retries   chan struct{} // a semaphore that limits concurrent calls of retryExclusive
 }
 
 // New returns a client. It does not connect.
@@ -95,8 +97,8 @@ func (c *Client) Close() {
 	c.fetches.close()
 }
 
-// Healthy reports whether the server has lately answered, refused nothing and had no large value.
-// Unlike Refusals.Allow, it uses up no attempt.
+// Healthy reports whether the server has recently answered in time, refused nothing and had no large value. Unlike
+// Refusals.Allow, it does not use up the one request that may test a refusing server.
 func (c *Client) Healthy() bool {
 	return c.Redis != nil && !c.Circuit.IsOpen() && !c.Refusals.exist() && !c.isSlow() && !c.expectsLarge()
 }
@@ -104,7 +106,8 @@ func (c *Client) Healthy() bool {
 func (c *Client) isSlow() bool { return c.slow.active() }
 func (c *Client) markSlow()    { c.slow.start(c.RemoteTimeout) }
 
-// RoundTrip calls do with the timeout and a span, and redacts its error. A nil reply is no error.
+// RoundTrip calls do with RemoteTimeout and a trace span, updates the circuit breaker, and removes passwords from the
+// error. A nil reply is not an error.
 func (c *Client) RoundTrip(ctx context.Context, operation string, commands int, do func(context.Context) error) error {
 	c.inFlight.Add(1)
 	defer c.inFlight.Add(-1)
@@ -141,7 +144,8 @@ func (c *Client) seemsDown() bool {
 // UsualRoundTrip estimates how long the server takes to answer. It is 0 before the first reply.
 func (c *Client) UsualRoundTrip() time.Duration { return time.Duration(c.usual.Load()) }
 
-// noteRoundTrip lets the estimate fall at once and at most double, so that a slow command does not become usual.
+// noteRoundTrip updates UsualRoundTrip with a measurement. The estimate falls at once but at most doubles, so that one
+// slow command does not distort it.
 func (c *Client) noteRoundTrip(took time.Duration) {
 	if usual := c.UsualRoundTrip(); usual > 0 {
 		took = min(took, 2*usual)

@@ -46,13 +46,16 @@ func (c *Client) del(ctx context.Context, redis rueidis.Client, exclusive bool, 
 	return c.WaitForPrimary(redis).Do(ctx, redis.B().Del().Key(keys...).Build()).Error()
 }
 
-// inlineTimeout is how long DeleteInline may keep a caller whose context has ended.
+// inlineTimeout is the timeout of DeleteInline. DeleteInline ignores cancellation, so this is also how long it may
+// delay a caller whose context has ended.
 const inlineTimeout = 10 * time.Millisecond
 
-// DeleteInline deletes a key on the caller's goroutine, which saves a third of the time on a near server.
-// After false the key may still exist.
+// DeleteInline deletes a key on the caller's goroutine and an exclusive connection, which saves the hand-offs between
+// goroutines. Without it, one caller on loopback does 32 % fewer deletions a second. If the result is false, the key
+// may still exist, and the caller must use the slower Delete.
 func (c *Client) DeleteInline(ctx context.Context, key string) (ok bool) {
-	// A batched DEL outlasts its caller, and could remove the caller's next write.
+	// While batching is on, leave the key to the caller. A batched DEL could run after inlineTimeout, when nothing
+	// tracks it, and remove the caller's next write.
 	if c.isSlow() || c.batcher.active() {
 		return false
 	}
@@ -63,7 +66,7 @@ func (c *Client) DeleteInline(ctx context.Context, key string) (ok bool) {
 	brief := withLazyTimeout(context.WithoutCancel(ctx), inlineTimeout)
 	defer brief.cancel()
 	err := c.RoundTrip(brief, "DEL", 1, func(ctx context.Context) error { return c.del(ctx, c.Redis, true, key) })
-	if reply.IsNetworkError(err) { // the timeout has closed the connection, which must not happen for each deletion
+	if reply.IsNetworkError(err) { // a timeout closes the connection, so pause inline deletions
 		c.markSlow()
 	} else if err == nil {
 		c.Refusals.Record(ctx, Deletions, key, nil)
@@ -75,15 +78,17 @@ func (c *Client) DeleteInline(ctx context.Context, key string) (ok bool) {
 type Value struct {
 	Message *rueidis.RedisMessage // nil if the key holds no string
 
-	// Direct means that this server has answered. Under per-key tracking it has also registered the key, unless
-	// Unregistered is set.
+	// Direct means that this server has answered, and not the target of a redirection, so L1 may cache the value. Under
+	// per-key tracking it also means that the key was registered, unless Unregistered is set.
 	Direct bool
 
-	// Unregistered means that the key does not exist, and was therefore left out: see ExistingKeys.
+	// Unregistered means that the key does not exist, and was therefore not registered for per-key tracking: see
+	// ExistingKeys.
 	Unregistered bool
 }
 
-// Values reads keys in one round trip, or in two with ExistingKeys.
+// Values reads keys in one round trip. Under per-key tracking with ExistingKeys, it first finds the missing keys in
+// another round trip.
 func (c *Client) Values(ctx context.Context, keys []string, exclusive bool) ([]Value, error) {
 	if !c.mustFindAbsent(ctx) {
 		return c.getAll(ctx, keys, exclusive)

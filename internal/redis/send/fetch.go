@@ -14,25 +14,25 @@ import (
 // Fetched is a key's value and TTL.
 type Fetched struct {
 	Value rueidis.RedisMessage // nil if the key holds nothing; after an MGET also if it holds no string
-	PTTL  int64                // as PTTL replies
+	PTTL  int64                // the reply to PTTL: milliseconds, -1 for no expiry, or AbsentKey
 	Began localcache.Instant   // before the request was sent
 	Err   error
 
-	Direct, Unregistered bool // see Value
+	Direct, Unregistered bool // as in type Value
 }
 
 // A fetch is one call of Fetch.
 type fetch struct {
 	Fetched
 	key         string
-	done        chan struct{} // of a queued fetch: receives when Fetched is set
+	done        chan struct{} // only for a queued fetch: signaled when Fetched is set
 	exclusive   bool          // asks for a connection of its own
 	batched     bool          // uses the batcher
-	fromPrimary bool          // see conn.FromPrimary
+	fromPrimary bool          // check the server's role in the same round trip
 }
 
-// Fetch reads a value and its TTL in one round trip.
-// The two reads need not be atomic: a write between them is pushed, which ends the reader's token.
+// Fetch reads a value and its TTL in one round trip. GET and PTTL need not be atomic, because a write between them
+// causes an invalidation, which keeps the value out of L1.
 func (c *Client) Fetch(ctx context.Context, key string) Fetched {
 	if c.mustFindAbsent(ctx) {
 		began := localcache.Now()
@@ -44,7 +44,7 @@ func (c *Client) Fetch(ctx context.Context, key string) Fetched {
 			return Fetched{PTTL: AbsentKey, Began: began, Direct: values[0].Direct, Unregistered: true}
 		}
 	}
-	if c.registrar != nil && registrationOf(ctx) == NoKeys { // the queue registers its keys
+	if c.registrar != nil && registrationOf(ctx) == NoKeys { // skip the queue, which would register the key
 		return c.fetchOne(ctx, fetch{key: key})
 	}
 	fromPrimary := conn.IsFromPrimary(ctx)
@@ -128,7 +128,7 @@ func (c *Client) fetchAll(ctx context.Context, batch []*fetch) error {
 		if len(batch) == 1 {
 			return batch[0].Err
 		}
-		return nil // the error of one command concerns only its reader
+		return nil // each fetch has its own Err, which must not fail the others
 	})
 }
 
@@ -203,7 +203,7 @@ func (c *Client) fetchEach(ctx context.Context, redis rueidis.Client, batch []*f
 	return nil
 }
 
-// take stores the replies to GET and PTTL. It returns only errors that a retry might cure.
+// take stores the replies to GET and PTTL in the fetch. It returns only errors that a retry might cure.
 func (f *fetch) take(results []rueidis.RedisResult, began localcache.Instant, direct bool) error {
 	var getErr, pttlErr error
 	f.Value, getErr = results[0].ToMessage()

@@ -8,29 +8,32 @@ import (
 )
 
 const (
-	// A round trip takes only its share of the queue, so the next batch forms while the server answers.
+	// A round trip takes half of a long queue, but at least minFetchBatch fetches. The rest can then be sent while the
+	// server answers the first half.
 	minFetchBatch = 32
 
-	// One connection may hang while others work. This wait is longer than a round trip in a data center.
+	// After maxQueueWait, queued fetches are sent without waiting for the running round trips, whose connection may
+	// hang. The wait is longer than a round trip in a data center.
 	maxQueueWait = 5 * time.Millisecond
 )
 
 // A fetchQueue merges concurrent fetches into one MGET. The first maxRoundTrips go out at once, on their readers'
-// goroutines. Later ones share the next round trip. Only fetches can be merged, so the queue exists beside the batcher.
-// The batcher alone gives a fifth fewer misses per second (`bench -only miss`).
+// goroutines. Later fetches wait, and share the next round trip. Without the queue, 64 readers get 45 % fewer misses a
+// second. The batcher cannot replace it, because a pipeline still has one GET per key.
 type fetchQueue struct {
-	send  func([]*fetch) // calls deliver
+	send  func([]*fetch) // makes one round trip, and calls deliver
 	spare sync.Pool      // of *fetch
 
 	mu      sync.Mutex
-	running int         // round trips
-	waiting []*fetch    // only while running is at least maxRoundTrips
-	overdue *time.Timer // runs while any wait
+	running int         // the number of running round trips
+	waiting []*fetch    // the queue; empty while running is below maxRoundTrips
+	overdue *time.Timer // calls flushOverdue after maxQueueWait
 	closed  bool
 	loops   sync.WaitGroup
 }
 
-// enter queues a fetch. After nil the caller makes the round trip itself, and then calls leave.
+// enter queues a fetch if maxRoundTrips are already running. Otherwise it returns nil, and the caller makes the round
+// trip itself and then calls leave.
 func (q *fetchQueue) enter(key string, fromPrimary bool) *fetch {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -50,7 +53,7 @@ func (q *fetchQueue) enter(key string, fromPrimary bool) *fetch {
 	return f
 }
 
-// recycle takes back a queued fetch whose reader has its result.
+// recycle returns a queued fetch to the pool of spare ones, after its reader has copied the result.
 func (q *fetchQueue) recycle(f *fetch) {
 	*f = fetch{done: f.done}
 	q.spare.Put(f)
@@ -78,7 +81,8 @@ func (q *fetchQueue) run(batch []*fetch) {
 	})
 }
 
-// next returns the batch that follows a round trip, or nil. The caller holds the lock.
+// next takes the next batch from the queue after a round trip has ended. If the queue is empty, it counts that round
+// trip as finished and returns nil. The caller holds the lock.
 func (q *fetchQueue) next() []*fetch {
 	if len(q.waiting) == 0 {
 		q.running--
@@ -112,7 +116,8 @@ func (q *fetchQueue) flushOverdue() {
 	}
 }
 
-// spawn runs a fetch that no reader waits for, unless the queue is closed.
+// spawn runs a background read, such as a probe or a hedged read, on a goroutine that close waits for. After close it
+// does nothing.
 func (q *fetchQueue) spawn(fetch func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -14,14 +14,15 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A hedgedRead repeats a read on a data connection if the tracking connection has not answered it in time.
-// The first reply counts, because a slow server looks like a slow connection.
+// A hedgedRead repeats a read on a data connection if the tracking connection has not answered within the hedge delay
+// (per-key tracking only). Both reads go on and the first reply wins, because the delay may be the server's and not the
+// connection's.
 type hedgedRead struct {
 	connection conn.KeyTracking
-	before     conn.Progress // of the connection, before the read
+	before     conn.Progress // the connection's totals before the read
 	hedgeDelay time.Duration
-	commands   rueidis.Commands // pinned
-	deadline   time.Time        // of the round trip
+	commands   rueidis.Commands // pinned, so that rueidis does not recycle them
+	deadline   time.Time        // when the whole round trip times out
 	results    atomic.Pointer[[]rueidis.RedisResult]
 
 	// waiting is the context of the read on the tracking connection. It ends with the caller's, at the deadline,
@@ -30,7 +31,7 @@ type hedgedRead struct {
 	stopWaiting context.CancelFunc
 }
 
-// newHedgedRead starts no timer. The caller must call stopWaiting.
+// newHedgedRead prepares a hedged read, which hedgeSchedule starts when it is due. The caller must call stopWaiting.
 func newHedgedRead(
 	ctx context.Context, connection conn.KeyTracking, commands rueidis.Commands, hedgeDelay time.Duration,
 ) *hedgedRead {
@@ -43,7 +44,8 @@ func newHedgedRead(
 	return h
 }
 
-// run may outlast the caller, so it has its own context.
+// run sends the read on a data connection, and ends the wait on the tracking connection once it has the replies or
+// times out. It may outlast the caller, so it has its own context.
 func (h *hedgedRead) run(redis rueidis.Client) {
 	ctx := withLazyTimeout(conn.FromPrimary(context.Background()), time.Until(h.deadline))
 	defer ctx.cancel()
@@ -63,7 +65,8 @@ func (h *hedgedRead) run(redis rueidis.Client) {
 	}
 }
 
-// awaitTransfer waits while the read's own reply arrives. A second copy would only halve its bandwidth.
+// awaitTransfer delays the hedged read while a large reply to the original read is arriving. A second copy would only
+// halve the bandwidth of both.
 func (h *hedgedRead) awaitTransfer() {
 	for seen := h.before; h.waiting.Err() == nil && time.Now().Before(h.deadline); {
 		now := h.connection.Progress()

@@ -13,13 +13,14 @@ import (
 // exceeds the server's output buffer limit, Redis also closes the connection, and the writes in flight on it fail.
 
 const (
-	largeValueBytes = maxBatchBytes // for reads; a write is large sooner: see Isolating
-	largeValueTime  = time.Minute   // how long reads keep to exclusive connections after a large value
+	largeValueBytes = maxBatchBytes // the limit for replies; Isolating has a lower limit for writes
+	largeValueTime  = time.Minute   // how long reads use exclusive connections after a large value
 )
 
 func (c *Client) markLarge() { c.large.start(largeValueTime) }
 
-// expectsLarge reports whether the server has lately had a large value. The size of a reply is not known in advance.
+// expectsLarge reports whether a large value was read or written within largeValueTime. All reads then use exclusive
+// connections, because the size of a reply is not known in advance.
 func (c *Client) expectsLarge() bool { return c.large.active() }
 
 // noteReply records whether a read has returned a large value.
@@ -29,8 +30,9 @@ func (c *Client) noteReply(value *rueidis.RedisMessage) {
 	}
 }
 
-// Isolating returns a client whose Do sends a large command on an exclusive connection.
-// A command is large if it exceeds both exclusiveBytes and a full batch. The redirector is returned unchanged.
+// Isolating wraps a client so that Do sends a large command on an exclusive connection, where it delays no other
+// command. A command is large if it exceeds both exclusiveBytes and a full batch. The client from Router.Redirector is
+// returned unchanged.
 func (c *Client) Isolating(redis rueidis.Client) rueidis.Client {
 	if redis != c.Redis && redis != &c.batcher {
 		return redis
@@ -52,7 +54,8 @@ func (w isolating) Do(ctx context.Context, command rueidis.Completed) rueidis.Re
 	if !isLarge || !c.hasExclusive() {
 		return w.Client.Do(ctx, command)
 	}
-	ctx, cancel := background.WithTimeout(ctx, c.LongestWrite) // rueidis does not check a busy exclusive connection
+	// rueidis does not notice that a busy exclusive connection is dead, so the write needs a timeout.
+	ctx, cancel := background.WithTimeout(ctx, c.LongestWrite)
 	defer cancel()
 	return c.Redis.Do(ctx, c.blocking(command))
 }

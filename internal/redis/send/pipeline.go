@@ -21,8 +21,9 @@ func (c *Client) buildAll(n int, build Builder) rueidis.Commands {
 	return commands
 }
 
-// Each sends one command for each of n keys, in batches. A batch that fails affects only its own keys.
-// direct says which replies came from this server. With ValueReader, it is Value.Direct.
+// Each sends one command for each of n keys, in batches. A batch that fails affects only its own keys. direct says
+// which replies came from this server, and not from the target of a redirection. If redis is ValueReader, direct also
+// says that the key was registered for per-key tracking.
 func (c *Client) Each(
 	ctx context.Context, redis rueidis.Client, operation string, n int, build Builder,
 ) (results []rueidis.RedisResult, direct []bool) {
@@ -66,7 +67,7 @@ func (c *Client) pipeline(
 	}
 	isRetry := false
 	attempt := func(ctx context.Context, exclusive bool) error {
-		if isRetry { // it needs a new slice: a cancelled call may still read the old one
+		if isRetry { // build new commands, because a cancelled attempt may still read the old slice
 			commands = c.buildAll(len(commands), build)
 		}
 		isRetry = true

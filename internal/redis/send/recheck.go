@@ -10,11 +10,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// RecheckRefusals makes the attempts that are due and that no request has made.
-// A node that is not ready gets no traffic, so it would never learn that a refusal has ended.
+// RecheckRefusals tests whether the server still refuses operations, if no request has done so lately. Without it, a
+// node that reports itself as not ready would get no traffic, and never learn that the refusal has ended.
 //
-// An attempt that meets a state of the server, such as OOM, renews the refusal. A denial is renewed only by the
-// program's own requests: a command that the program no longer sends must not keep the node unready.
+// A test that fails for a state of the server, such as OOM, prolongs the refusal. A test that the ACL denies does not,
+// so that a command that the program no longer sends cannot keep the node unready.
 func (c *Client) RecheckRefusals(ctx context.Context) {
 	if !c.Refusals.exist() {
 		return
@@ -43,7 +43,8 @@ type attempt struct {
 	key       string
 }
 
-// takeDue forgets expired refusals, and takes the attempts of the others as Allow does.
+// takeDue returns the refused operations that are due for a test, and schedules their next test. It also forgets
+// refusals whose last error is older than refusalExpiry.
 func (r *Refusals) takeDue(ctx context.Context) (due []attempt) {
 	now := time.Now()
 	r.end(ctx, func(kind refusalKind, found *refusal) Operation {
@@ -75,8 +76,8 @@ func (r *Refusals) endAttempted(ctx context.Context, a attempt) {
 
 var replaceScript = lua.NewScript(lua.Replace)
 
-// probe sends the commands of an operation for a key that does not exist.
-// Redis refuses them like any other, but they change and push nothing.
+// probe tests whether the server accepts an operation, by sending its commands for a key that does not exist. Redis
+// refuses them like real requests, but they change nothing and cause no push.
 func probe(ctx context.Context, redis rueidis.Client, operation Operation, absent string) error {
 	switch operation {
 	case Reads:

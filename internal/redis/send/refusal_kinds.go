@@ -36,8 +36,8 @@ const (
 	Reads Operation = 1 << iota
 	Writes
 	Deletions
-	Scripts         // those that store loads
-	OptionalScripts // a denial is no Refusal, because it stops only the script's own feature
+	Scripts         // the scripts that store a loaded value
+	OptionalScripts // other scripts; an ACL denial stops only their own feature, and is no Refusal
 	Connections
 )
 
@@ -52,7 +52,8 @@ func WriteOperation(command string) Operation {
 	return Writes
 }
 
-// OperationOf is WriteOperation for a whole command, which tells the scripts of EVAL apart.
+// OperationOf is WriteOperation for a command with its arguments. It returns OptionalScripts for an EVAL of any script
+// but lua.Replace.
 func OperationOf(command []string) Operation {
 	if command[0] == "EVAL" && command[1] != lua.Replace {
 		return OptionalScripts
@@ -75,8 +76,8 @@ func (o Operation) String() string {
 
 const reasonRights, reasonBusy, reasonCluster, reasonOther = "rights", "busy", "cluster", "other"
 
-// reasons gives Refusal.Reason for a class.
-// An empty reason means no refusal: the error concerns one key or one moment, or other code handles it.
+// reasons maps a class of error replies to Refusal.Reason. An empty reason means that the error is no refusal: it
+// concerns one key or one moment, or other code handles it.
 var reasons = map[reply.Class]string{
 	reply.CommandDenied: reasonRights, reply.KeyDenied: reasonRights, reply.ScriptDenied: reasonRights,
 	reply.BadCredentials: "credentials",
@@ -103,8 +104,8 @@ func IsUnsupported(err error) bool {
 	return reasonOf(err) == reasonRights || reasonOf(err) == reasonOther
 }
 
-// NeedsOperator reports whether err is a refusal that waiting does not end.
-// A server that is busy or has no primary counts as unavailable instead.
+// NeedsOperator reports whether err is a refusal that a person must fix, such as an ACL denial or OOM. A server that is
+// busy or has no primary counts as unavailable instead.
 func NeedsOperator(err error) bool {
 	reason := reasonOf(err)
 	if skipped, ok := errors.AsType[*refusedError](err); ok {

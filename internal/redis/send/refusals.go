@@ -22,19 +22,20 @@ var logMessages = map[Operation]string{
 
 const (
 	refusalExpiry = time.Minute      // a refusal is forgotten this long after its last error
-	refusalLogGap = 10 * time.Minute // the log names a refusal this often, whether it lasts or comes and goes
+	refusalLogGap = 10 * time.Minute // the least time between two log records of the same refusal
 	maxAnswer     = 200
 )
 
-// clusterRetry spaces out the reads of a cluster that is down. A refused read is cheap, whereas each read that skips a
-// recovered server burdens the source.
+// clusterRetry is the fixed delay between test reads while a cluster is down. It is short, because a refused read is
+// cheap, whereas each read that skips a recovered server goes to the database.
 const clusterRetry = 25 * time.Millisecond
 
-// Refusals records what one server refuses, and spaces out further attempts. A refusal ends with the first success of
-// the refused operation. Client.RecheckRefusals brings that about on a node without traffic.
+// Refusals records which operations one server refuses, for example with OOM or NOPERM, so that requests skip the
+// server except for occasional tests. A refusal ends with the first success of the refused operation. On a node without
+// traffic, Client.RecheckRefusals sends the tests.
 type Refusals struct {
 	config *Config
-	active atomic.Bool // there is a refusal; otherwise callers take no lock
+	active atomic.Bool // there is a refusal; while it is false, callers skip the lock
 
 	mu     sync.Mutex
 	byKind map[refusalKind]*refusal
@@ -47,8 +48,8 @@ type refusalKind struct {
 }
 
 type refusal struct {
-	operations  Operation // those that have not succeeded since their last error
-	key, answer string    // of the last error
+	operations  Operation // the operations that have not succeeded since their last error
+	key, answer string    // the key and the server's reply, from the last error
 	since, last time.Time
 	count       uint64
 	backoff     background.Backoff
@@ -65,7 +66,7 @@ func newRefusal(kind refusalKind, now time.Time) *refusal {
 	return f
 }
 
-// postpone uses up the attempt that is due.
+// postpone schedules the next test of the refused operation, with backoff.
 func (f *refusal) postpone(now time.Time) { f.nextAttempt = now.Add(f.backoff.Next()) }
 
 // renew records one more error.
@@ -79,13 +80,15 @@ func (f *refusal) renew(operation Operation, key, answer string, now time.Time, 
 // lift removes operations that are no longer refused.
 func (f *refusal) lift(operations Operation) { f.operations &^= operations }
 
-// concernsLoads reports false if only deletions are refused, because a load deletes nothing.
+// concernsLoads reports whether the refusal affects reads or the storing of loads. A refusal of deletions alone does
+// not.
 func (f *refusal) concernsLoads() bool { return f.operations != Deletions }
 
 // exist reports whether the server refuses anything. It takes no lock.
 func (r *Refusals) exist() bool { return r.active.Load() }
 
-// Record takes the result of a request for a key. A nil reply must be passed as nil.
+// Record records the result of a request for a key: an error may start a refusal, and a success may end one. Pass a nil
+// reply as a nil error.
 func (r *Refusals) Record(ctx context.Context, operation Operation, key string, err error) {
 	if err == nil {
 		r.recordSuccess(ctx, operation, key)
@@ -99,7 +102,7 @@ func (r *Refusals) Record(ctx context.Context, operation Operation, key string, 
 		kind.prefix = r.config.CacheOf(key)
 	}
 	if !IsUnsupported(err) {
-		operation = kind.group // the state of the server concerns all commands of the group
+		operation = kind.group // a state such as OOM affects the whole group, unlike a denied command
 	}
 	answer, _ := reply.Text(err)
 	answer, _, _ = strings.Cut(r.config.Secrets.Hide(answer), "\n")
@@ -136,7 +139,7 @@ func (r *Refusals) recordSuccess(ctx context.Context, operation Operation, key s
 	prefix := r.config.CacheOf(key)
 	r.end(ctx, func(kind refusalKind, _ *refusal) Operation {
 		switch {
-		case kind.reason == reasonBusy && operation != Connections: // a busy server executes nothing
+		case kind.reason == reasonBusy && operation != Connections: // any success shows that BUSY has ended
 			return kind.group
 		case kind.prefix == "" || kind.prefix == prefix:
 			return operation
@@ -145,7 +148,8 @@ func (r *Refusals) recordSuccess(ctx context.Context, operation Operation, key s
 	})
 }
 
-// end takes from each refusal the operations that ended returns for it. A refusal without operations is over.
+// end calls ended for each refusal, and removes the returned operations from it. A refusal with no operation left is
+// deleted, and its end is logged if its start was.
 func (r *Refusals) end(ctx context.Context, ended func(refusalKind, *refusal) Operation) {
 	var over []refusalKind
 	r.mu.Lock()
@@ -168,8 +172,8 @@ func (r *Refusals) end(ctx context.Context, ended func(refusalKind, *refusal) Op
 	}
 }
 
-// Allow returns an error while Reads, or the Writes of loads, should skip the server.
-// It lets one request pass after each delay.
+// Allow returns an error while the server refuses a group of operations, Reads or Writes, so that the caller skips the
+// server. After each backoff delay it lets one request pass as a test.
 func (r *Refusals) Allow(group Operation) error {
 	if !r.exist() {
 		return nil
@@ -201,7 +205,8 @@ func (r *Refusals) describe(kind refusalKind, found *refusal) Refusal {
 	}
 }
 
-// Refuses reports whether there is a refusal of Reads, or of the Writes of loads. Unlike Allow, it uses up no attempt.
+// Refuses reports whether the server refuses a group of operations, Reads or Writes. Unlike Allow, it never lets a test
+// request pass.
 func (r *Refusals) Refuses(group Operation) bool {
 	if !r.exist() {
 		return false

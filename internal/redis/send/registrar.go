@@ -16,7 +16,8 @@ import (
 )
 
 // A registrar routes the reads of values under per-key tracking. It sends them on the tracking connection, which
-// registers their keys. If that connection is down or late, a data connection answers, and L1 must not keep the reply.
+// registers their keys, so that Redis pushes their next change. If that connection is down or late, a data connection
+// answers. L1 must not cache that reply, because no push would invalidate it.
 type registrar struct {
 	rueidis.Client // the data connections
 	owner          *Client
@@ -29,12 +30,13 @@ func newRegistrar(c *Client) *registrar {
 	return &registrar{Client: c.Redis, owner: c, hedges: hedgeSchedule{start: start}}
 }
 
-// SetKeyTracking replaces the tracking connection. It must precede the start of that connection's epoch.
+// SetKeyTracking makes reads use a new tracking connection. Call it before L1 starts the epoch of that connection.
 func (c *Client) SetKeyTracking(connection conn.KeyTracking) { c.registrar.use(connection) }
 
 func (r *registrar) use(connection conn.KeyTracking) { r.connection.Store(&connection) }
 
-// ValueReader returns the client for reads whose replies L1 may keep. Pass it to Each.
+// ValueReader returns the client for reads whose replies L1 may cache: the registrar under per-key tracking, and
+// otherwise the data connections. Pass it to Each.
 func (c *Client) ValueReader() rueidis.Client {
 	if c.registrar != nil {
 		return c.registrar
@@ -42,7 +44,8 @@ func (c *Client) ValueReader() rueidis.Client {
 	return c.Redis
 }
 
-// doMulti sends commands in one round trip. registered is false if their keys needed a registration and did not get it.
+// doMulti sends commands in one round trip. registered is false if per-key tracking is on and the keys were not
+// registered, so L1 must not cache the replies.
 func doMulti(
 	ctx context.Context, redis rueidis.Client, commands ...rueidis.Completed,
 ) (results []rueidis.RedisResult, registered bool) {
@@ -55,7 +58,8 @@ func doMulti(
 	return redis.DoMulti(ctx, commands...), true
 }
 
-// read sends commands whose arguments are all keys.
+// read sends reads on the tracking connection if it can, with a hedged read on a data connection. registered reports
+// whether Redis will push the next change of the keys. All arguments of the commands must be keys.
 func (r *registrar) read(
 	ctx context.Context, commands rueidis.Commands,
 ) (results []rueidis.RedisResult, registered bool) {
@@ -79,7 +83,7 @@ func (r *registrar) read(
 		connection.MarkLate()
 		return *hedgedResults, false
 	case Expired(ctx):
-		if connection.Progress().TransfersSince(h.before) { // the next reads must not queue behind the rest
+		if connection.Progress().TransfersSince(h.before) { // keep later reads from queuing behind a large reply
 			connection.MarkLate()
 		}
 		return conn.FailAll(cmp.Or(ctx.Err(), context.DeadlineExceeded), len(commands)), false
@@ -99,7 +103,8 @@ func (c *Client) usesMGET(ctx context.Context) bool {
 	return connection == nil || connection.AllowsMGET()
 }
 
-// carries reports whether a connection may send the commands. It may have replaced the one that usesMGET has seen.
+// carries reports whether a tracking connection can send the commands, which it cannot if they include an MGET that is
+// unsafe there. usesMGET has checked that, but a reconnect may have replaced the connection since.
 func carries(connection conn.KeyTracking, commands rueidis.Commands) bool {
 	isMGET := func(command rueidis.Completed) bool { return command.Commands()[0] == "MGET" }
 	return connection.AllowsMGET() || !slices.ContainsFunc(commands, isMGET)
@@ -132,7 +137,7 @@ func (r *registrar) readOn(
 		results = connection.Read(ctx, commands...)
 		return results, allAnswered(results)
 	}
-	hello := r.B().Hello().Build() // it names the role, and needs no permission
+	hello := r.B().Hello().Build() // HELLO reports the role, and needs no ACL permission
 	results = connection.Read(ctx, append(rueidis.Commands{hello}, commands...)...)
 	role, err := results[0].ToAny()
 	isPrimary := err == nil && !reply.ParseRole(role).NotPrimary()
@@ -164,8 +169,8 @@ func (c *Client) Register(ctx context.Context, keys ...string) error {
 	return c.Secrets.Redact(reply.FirstError(lists.Map(results, rueidis.RedisResult.Error)...))
 }
 
-// RegisterPromptly is Register for a reader, who does not wait for a late connection. It reports whether all keys are
-// registered.
+// RegisterPromptly is Register for a read that must not be delayed. It skips a late tracking connection, and waits at
+// most the hedge delay. It reports whether all keys are registered.
 func (c *Client) RegisterPromptly(ctx context.Context, keys []string) bool {
 	if c.registrar == nil || c.registrar.promptConnection() == nil {
 		return false
@@ -179,14 +184,16 @@ func (c *Client) RegisterPromptly(ctx context.Context, keys []string) bool {
 // the fence in progress. The fifth is a margin.
 const HedgeRoundTrips = 5
 
-const minHedgeDelayShare = 20 // of RemoteTimeout, which allows for a busy scheduler
+// HedgeDelay is at least RemoteTimeout divided by minHedgeDelayShare, which allows for a busy scheduler.
+const minHedgeDelayShare = 20
 
 // HedgeDelay returns how long a read waits for the tracking connection before it turns to a data connection.
 func (c *Client) HedgeDelay() time.Duration {
 	return min(max(HedgeRoundTrips*c.UsualRoundTrip(), c.RemoteTimeout/minHedgeDelayShare), c.RemoteTimeout)
 }
 
-// hedgeDelayWithin leaves the caller three quarters of its time.
+// hedgeDelayWithin returns HedgeDelay, but at most a quarter of the time until ctx's deadline, so that the hedged read
+// has time to finish.
 func (c *Client) hedgeDelayWithin(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return min(c.HedgeDelay(), time.Until(deadline)/4)

@@ -6,20 +6,21 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// A Registration says which keys a read registers under per-key tracking.
-// Redis ends a registration only when its key changes, so that of an absent key may last forever.
+// A Registration says which of its keys a read adds to Redis's tracking table, under per-key tracking. Redis removes an
+// entry only when its key changes, so the entry of a missing key may use memory forever.
 type Registration uint8
 
-// The registrations. After the last two, the reader must end the registration of a key that it finds absent.
+// The values of Registration. With ExistingKeys and AllKeys, a reader that finds a registered key missing must write
+// the key or call l2.Registrations.End.
 const (
-	NoKeys       Registration = iota // the default: the read uses a data connection, and L1 must not keep the reply
-	ExistingKeys                     // a first round trip, on a data connection, leaves out the absent keys
-	AllKeys                          // for a reader that is going to write each absent key
+	NoKeys       Registration = iota // the default: the read uses a data connection, and L1 must not cache the reply
+	ExistingKeys                     // a first round trip, on a data connection, finds the missing keys to leave out
+	AllKeys                          // for a reader that is going to write each missing key, as a lease does
 )
 
 type registrationKey struct{}
 
-// Registering returns a context for Fetch, Values and the reads of ValueReader.
+// Registering returns a context that tells Fetch, Values and the reads of ValueReader which keys to register.
 func Registering(ctx context.Context, keys Registration) context.Context {
 	if keys == NoKeys {
 		return ctx
@@ -36,7 +37,7 @@ func registrationOf(ctx context.Context) Registration {
 // that out: the tracking connection may have sent the same read, and answered late.
 func MayRegister(ctx context.Context) bool { return registrationOf(ctx) != NoKeys }
 
-// mustFindAbsent reports whether a read must call findAbsent first.
+// mustFindAbsent reports whether a read may register only existing keys, and so must call findAbsent first.
 func (c *Client) mustFindAbsent(ctx context.Context) bool {
 	return c.registrar != nil && registrationOf(ctx) == ExistingKeys
 }
@@ -44,7 +45,8 @@ func (c *Client) mustFindAbsent(ctx context.Context) bool {
 // AbsentKey is the reply of PTTL for a key that does not exist.
 const AbsentKey = -2
 
-// findAbsent finds the absent keys without registering any. It leaves the error of a single key to that key's read.
+// findAbsent sends PTTL on a data connection, which registers nothing, and marks the missing keys as Unregistered. It
+// ignores the error of a single key, which the following read reports.
 func (c *Client) findAbsent(ctx context.Context, keys []string) ([]Value, error) {
 	pttl := func(redis rueidis.Client, i int) rueidis.Completed { return redis.B().Pttl().Key(keys[i]).Build() }
 	results, direct, err := c.pipeline(ctx, c.Redis, "PIPELINE PTTL", c.buildAll(len(keys), pttl), false, pttl)

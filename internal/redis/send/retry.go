@@ -17,7 +17,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Read is RoundTrip with retries, because a restart of the server breaks every idle connection.
+// Read is RoundTrip for reads, with retries after a network error or a demotion. A restart of the server breaks every
+// idle connection, so the first attempt may fail although the server is up.
 func (c *Client) Read(ctx context.Context, operation string, commands int, do func(context.Context) error) error {
 	return c.RoundTrip(ctx, operation, commands, func(ctx context.Context) error {
 		return Retry(ctx, func() error { return do(ctx) }, func(err error) bool {
@@ -65,11 +66,12 @@ func (c *Client) readValues(ctx context.Context, operation string, commands int,
 }
 
 const (
-	maxRetries = 8   // on exclusive connections at a time: one broken connection fails many reads
-	maxBroken  = 128 // idle connections that one retry discards
+	maxRetries = 8   // concurrent retries on exclusive connections; one broken connection fails many reads
+	maxBroken  = 128 // the most broken idle connections that one retry discards
 )
 
-// retryExclusive reads on an exclusive connection that has just answered a PING.
+// retryExclusive retries a read on an exclusive connection that has just answered a PING. If that connection breaks
+// too, the reply itself is the likely cause, and the error says so.
 func (c *Client) retryExclusive(ctx context.Context, do readAttempt) error {
 	select {
 	case c.retries <- struct{}{}:
@@ -77,8 +79,8 @@ func (c *Client) retryExclusive(ctx context.Context, do readAttempt) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	// A restart breaks all idle connections.
-	// The pool drops each when it fails, and hands out the one that answers next.
+	// A restart breaks all idle connections. Each failed PING removes one from the pool, and the connection that
+	// answers is the next that the pool hands out.
 	var err error
 	for range maxBroken {
 		err = c.Redis.Do(ctx, c.blocking(c.Redis.B().Ping().Build())).Error()
@@ -98,7 +100,7 @@ func (c *Client) retryExclusive(ctx context.Context, do readAttempt) error {
 	return err
 }
 
-// maxIdle is more than the connections that a node keeps to one server.
+// maxIdle limits the attempts of RepeatIfBroken. It exceeds the number of connections that a node keeps to one server.
 const maxIdle = 64
 
 // RepeatIfBroken calls do again while it meets a broken connection, and starts no attempt after the timeout. A server
@@ -144,7 +146,8 @@ func (c *Client) Once(
 	return direct, err
 }
 
-// noteWrite records whether the node is busy or the server is slow, after the round trip of a write.
+// noteWrite is called after the round trip of a write. It turns batching on if the node is busy, and marks the server
+// as slow if the write got no reply.
 func (c *Client) noteWrite(ctx context.Context, err error) {
 	if !reply.IsNetworkError(err) {
 		c.batcher.startIfBusy(c.inFlight.Load())

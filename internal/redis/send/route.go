@@ -9,8 +9,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// WaitForPrimary returns the client for a write that has no alternative.
-// It waits while the server's name leads to no primary.
+// WaitForPrimary returns the client for a write that has no fallback. During a failover, that client retries for up to
+// RemoteTimeout until the server's address leads to a primary, whereas c.Redis fails fast.
 func (c *Client) WaitForPrimary(redis rueidis.Client) rueidis.Client {
 	if redis == c.Redis && c.Pinned != nil {
 		return c.Pinned.Client()
@@ -26,8 +26,9 @@ func (c *Client) Batched(redis rueidis.Client) rueidis.Client {
 	return redis
 }
 
-// AcquireExclusive reports whether a command may use an exclusive connection.
-// Few may at a time, because these connections stay open. After true, the caller must call ReleaseExclusive.
+// AcquireExclusive reports whether a command may use an exclusive connection, which is faster than a shared one: see
+// allowsExclusive. At most maxRoundTrips commands may at a time, because these connections stay open. After true, the
+// caller must call ReleaseExclusive.
 func (c *Client) AcquireExclusive(ctx context.Context) bool {
 	if !c.allowsExclusive(ctx) {
 		return false
@@ -43,9 +44,11 @@ func (c *Client) AcquireExclusive(ctx context.Context) bool {
 // ReleaseExclusive undoes AcquireExclusive.
 func (c *Client) ReleaseExclusive() { c.exclusive.Add(-1) }
 
-// allowsExclusive reports whether a command may have a connection to itself. rueidis then uses the caller's goroutine,
-// which takes half the time. The caller's deadline closes that connection, so a caller with little time must share:
-// otherwise each read of a slow server would dial.
+// allowsExclusive reports whether a command may have a connection to itself. rueidis then sends it on the caller's
+// goroutine, without hand-offs. With only shared connections, one reader on loopback gets 37 % fewer misses a second.
+//
+// A timeout closes an exclusive connection. So a caller with little time left must share, or each read of a slow server
+// would dial.
 func (c *Client) allowsExclusive(ctx context.Context) bool {
 	deadline, limited := ctx.Deadline()
 	hurried := limited && time.Until(deadline) <= c.RemoteTimeout/10
@@ -57,7 +60,8 @@ func (c *Client) hasExclusive() bool {
 	return !c.Replica && !c.SharedOnly && c.Pinned.DialFailure() == nil
 }
 
-// blocking returns a command that gives its round trip an exclusive connection.
+// blocking returns a copy of a command that is flagged as blocking, which makes rueidis give its round trip an
+// exclusive connection.
 func (c *Client) blocking(command rueidis.Completed) rueidis.Completed {
 	return conn.Rebuild(c.Redis.B(), command.Commands(), conn.Blocking)
 }

@@ -13,32 +13,33 @@ import (
 
 // Sizes of batches.
 const (
-	MaxBatchKeys = 1000 // of one command
-	KeyBytes     = 64   // the cost of a key beside its value
+	MaxBatchKeys = 1000 // the most keys in one command
+	KeyBytes     = 64   // the estimated bytes per key, in addition to its value
 
-	firstBatchKeys  = 100 // while the size of the values is unknown
+	firstBatchKeys  = 100 // the keys in a batch while the size of the values is unknown
 	firstBatchBytes = 128 << 10
 	minBatchBytes   = 8 << 10
 	maxBatchBytes   = 1 << 20
-	exclusiveBytes  = 32 << 10 // a larger batch would delay the others on a shared connection
-	timeoutShare    = 4        // a batch may take this fraction of the timeout
+	exclusiveBytes  = 32 << 10 // a larger batch gets an exclusive connection, so that it delays no other command
+	timeoutShare    = 4        // a batch should take at most 1/timeoutShare of the timeout
 )
 
 // A Sizer splits a call with many keys into batches. A large command blocks the server and may exceed the timeout.
 // So a batch has as many bytes as recent ones have transferred in a fraction of the timeout.
 type Sizer struct {
 	timeout time.Duration
-	bytes   atomic.Int64 // of request and reply; 0 before the first batch
+	bytes   atomic.Int64 // the size of a full batch, request plus reply; 0 until it is first adapted
 }
 
 // limit returns the bytes of a full batch.
 func (s *Sizer) limit() int64 { return cmp.Or(s.bytes.Load(), firstBatchBytes) }
 
-// adapt at most doubles or halves the limit.
+// adapt adjusts the size of a full batch after a batch of so many bytes has taken so long. It at most doubles or halves
+// the size.
 func (s *Sizer) adapt(bytes int64, took time.Duration) {
 	limit, allowed := s.limit(), s.timeout/timeoutShare
 	if took <= allowed && bytes < limit/2 {
-		return // too little to tell
+		return // a small and quick batch says nothing about the limit
 	}
 	fitting := int64(float64(bytes) * float64(allowed) / float64(max(took, 1)))
 	s.bytes.Store(min(max(fitting, limit/2, minBatchBytes), 2*limit, maxBatchBytes))
@@ -99,7 +100,7 @@ type ItemSize struct{ bytes atomic.Int64 }
 func (s *ItemSize) record(bytes int64, items int) {
 	each := max(bytes/int64(items), 1)
 	if before := s.bytes.Load(); before > each {
-		each = (3*before + each) / 4 // it falls slowly, because a low estimate causes timeouts
+		each = (3*before + each) / 4 // lower the estimate slowly, because a low estimate causes timeouts
 	}
 	s.bytes.Store(each)
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// A lazyTimeout is context.WithTimeout whose timer starts at the first call of Done.
-// An exclusive connection only needs the deadline.
+// A lazyTimeout is like context.WithTimeout, but starts its timer only at the first call of Done. A round trip on an
+// exclusive connection reads only Deadline, and so saves the timer and its allocations.
 type lazyTimeout struct {
-	context.Context // the caller's
+	context.Context // the parent
 	deadline        time.Time
 	cancellable     bool // the caller's context can end
 	start           sync.Once
@@ -71,8 +71,8 @@ func (l *lazyTimeout) awaitEarlier(other context.Context) {
 	}
 }
 
-// Await receives a result, or reports false when the context of a round trip ends. It uses a bare timer, which costs a
-// fraction of the contexts behind Done.
+// Await receives a result, or reports false when the context of a round trip ends. For a lazyTimeout it waits on a
+// plain timer, which is much cheaper than the context that Done would create.
 func Await[T any](ctx context.Context, results <-chan T) (result T, ok bool) {
 	if l, lazy := ctx.(*lazyTimeout); lazy {
 		select {
@@ -90,10 +90,11 @@ func Await[T any](ctx context.Context, results <-chan T) (result T, ok bool) {
 	}
 }
 
-// Err is nil until Done is closed, as for every context. So it needs no clock.
+// Err is nil until Done is closed, as for every context. So Err does not compare the deadline with the clock.
 func (l *lazyTimeout) Err() error { return l.inner().Err() }
 
-// Value also answers the keys of package conn, which saves two allocations for each round trip.
+// Value also answers conn.LimitedKey and conn.PromptCancelKey itself, which saves two calls of context.WithValue, and
+// their allocations, for each round trip.
 func (l *lazyTimeout) Value(key any) any {
 	switch key.(type) {
 	case conn.LimitedKey:
@@ -142,8 +143,8 @@ func timeLimitOf(ctx context.Context) <-chan time.Time {
 	return nil
 }
 
-// Expired reports whether a caller's deadline has passed. A connection may notice that before the context does.
-// The failure then concerns only that caller.
+// Expired reports whether a caller's context has ended or its deadline has passed. A failure is then the caller's and
+// not the server's. Expired reads the clock, because a socket's deadline may fire before the context's timer.
 func Expired(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
@@ -167,7 +168,7 @@ func (t *Timeouts) Allow(c *Client) error {
 	return nil
 }
 
-// Record takes the result of a batch.
+// Record counts a batch that has timed out. Any other result resets the server's count.
 func (t *Timeouts) Record(c *Client, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
