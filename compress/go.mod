@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/go-nearcache/nearcache => ..
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261230060711-49c6b880f1e8
+	github.com/go-nearcache/nearcache v0.0.0-20261230081456-a5d91c55b7d0
 	github.com/klauspost/compress v1.17.10
 )
 
