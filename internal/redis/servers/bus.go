@@ -10,21 +10,23 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A Bus is one source of invalidations for all servers.
+// A Bus is the message bus as the source of invalidations for all servers (RequireBus).
 type Bus interface {
-	// Attach makes the bus call the methods of one server's Tracking, until the returned source is closed.
+	// Attach makes the bus report its state and watermark to one server's Tracking, until the returned source is
+	// closed.
 	Attach(*Tracking) InvalidationSource
 }
 
-// onBus is the protocol in which a bus takes the place of the tracking connections. Nothing then vouches for a server.
-// So each read asks for the server's role, and L1 drops the server's entries when the data connections move to another
-// one.
+// onBus is the protocol of RequireBus, in which a message bus replaces the tracking connections. No heartbeat then
+// checks that a server is still the primary. So each read asks for the server's role, and L1 drops the server's entries
+// when the data connections move to another server.
 type onBus struct{ Bus }
 
 // UseBus makes a bus the source of invalidations. It must precede Open.
 func (p *Pool) UseBus(bus Bus) { p.protocol = onBus{bus} }
 
-// OpenWithoutRedis makes the only server of a client without Redis.
+// OpenWithoutRedis sets up a client that has only a bus. It creates one Server without connections, which holds L1's
+// entries and watermark.
 func (p *Pool) OpenWithoutRedis(name string, bus Bus) {
 	s := p.newServer(tracking.Node{Address: name}, func(*Server, *send.Config) {})
 	p.routing.Store(routeAllTo(s))
@@ -59,7 +61,8 @@ func (b onBus) open(ctx context.Context, s *Server) error {
 func (onBus) verify(context.Context, *Server) error { return nil }
 func (onBus) claims(*Server, string, string) bool   { return true }
 
-// moved flushes, because a former primary may have answered after its successor had taken a write.
+// moved flushes the server's entries from L1 after a failover, because the old primary may have answered reads after
+// the new one had accepted a write.
 func (onBus) moved(s *Server) { s.Tracking.flushShards(FlushTopology) }
 
 func (onBus) unreachable(s *Server) bool {
@@ -67,7 +70,8 @@ func (onBus) unreachable(s *Server) bool {
 	return why != nil || s.Tracking.source() == nil
 }
 
-// check lets a node that only hits notice an outage or a failover.
+// check pings the server and checks its role, so that a node whose reads all hit L1 still notices an outage or a
+// failover.
 func (onBus) check(ctx context.Context, s *Server) {
 	ctx, cancel := context.WithTimeout(conn.FromPrimary(ctx), s.pool.trackingTimeout())
 	defer cancel()

@@ -13,22 +13,23 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 )
 
-// canaryTTL, plus two intervals, is the TTL of a canary's key.
-// The key must not expire while the canary runs: that push could pass for a write's.
+// canaryTTL, plus two canary intervals, is the TTL of the canary's key. The key must not expire while the canary runs,
+// because the push of the expiry could be mistaken for the push of a write.
 const canaryTTL = time.Minute
 
-// A canary writes a key at intervals and waits for its push: see Options.Canary. A flush or a disconnect ends the wait.
+// A canary tests periodically that invalidations arrive: it writes a key and waits for the push (Options.Canary). A
+// flush or a disconnect cancels the wait.
 type canary struct {
 	pool      *Pool
 	server    *Server
 	writes    testWrites
 	restarted background.Signal
 	lag       atomic.Int64
-	key       string // in a cluster it follows the server's slots
+	key       string // in a cluster, replaced when its slot leaves the server
 	logged    errs.Repeats
 }
 
-// restart tests a new connection at once, because this canary may have ended the previous one.
+// restart makes the canary test a new tracking connection at once, because the previous one may have failed that test.
 func (c *canary) restart() {
 	c.writes.end()
 	c.restarted.Give()
@@ -37,7 +38,7 @@ func (c *canary) restart() {
 // pushed reports whether a push is that of the canary's latest write.
 func (c *canary) pushed(key string) bool { return c.writes.pushed(key) }
 
-// stopWaiting ends the wait for a push, without a verdict.
+// stopWaiting cancels the wait for the canary's push, without counting the push as missing.
 func (c *canary) stopWaiting() { c.writes.end() }
 
 func (c *canary) run(ctx context.Context) {
@@ -59,8 +60,8 @@ func (c *canary) run(ctx context.Context) {
 var errCanaryUnheard = errors.New(
 	"nearcache: the server acknowledged the canary's write but sent no invalidation (Options.Canary)")
 
-// test writes once. A fence tells a late push from a lost one.
-// The verdict concerns only the connection of that epoch, whose loss ends the wait.
+// test writes the canary's key and waits MaxStaleness for the push. It then fences, which tells a late push from a lost
+// one. If the push is lost, test drops the tracking connection that was live at the write.
 func (c *canary) test(ctx context.Context, source doubtable) {
 	s, p, status := c.server, c.pool, source.Status()
 	if !lists.UnderOneOf(c.key, p.wantedPrefixes()) || !s.mayOwn(keyslot.Of(c.key)) {
@@ -74,7 +75,7 @@ func (c *canary) test(ctx context.Context, source doubtable) {
 	defer c.writes.end()
 	direct, err := c.write(ctx)
 	p.warnOnce(ctx, &c.logged, "nearcache: the canary cannot be written", s.Node.Address, err)
-	if err != nil || !direct { // the key's slot has moved
+	if err != nil || !direct { // not direct: the key's slot has moved to another server
 		return
 	}
 	waited := background.Pause(write, p.MaxStaleness) == nil
@@ -86,19 +87,19 @@ func (c *canary) test(ctx context.Context, source doubtable) {
 	if overdue && !write.ended() {
 		evidence := fmt.Errorf("%w: waited for %v and fenced", errCanaryUnheard, p.MaxStaleness)
 		if p.Degrade {
-			s.Tracking.degrade(ctx, connection, evidence) // so that the next connection is verified first
+			s.Tracking.degrade(ctx, connection, evidence) // the next connection must then pass a probe first
 		}
 		source.Doubt(status.Epoch, evidence)
 	}
 }
 
-// write registers and sets the canary's key.
+// write sets the canary's key. Under per-key tracking it registers the key first.
 func (c *canary) write(ctx context.Context) (direct bool, err error) {
 	set := func() (err error) {
 		direct, err = c.server.Send.Set(ctx, c.key, nil, canaryTTL+2*c.pool.Canary)
 		return err
 	}
-	err = c.server.registerTestKey(ctx, c.key, set) // the heartbeat's deadline bounds the registration
+	err = c.server.registerTestKey(ctx, c.key, set) // needs no timeout: a failed heartbeat ends the wait
 	if err == nil {
 		err = set()
 	}

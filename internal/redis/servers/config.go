@@ -20,19 +20,20 @@ import (
 type Config struct {
 	settings.Settings
 	Redis          rueidis.ClientOption
-	Canary         time.Duration // 0 for none
-	Degrade        bool          // a server without tracking is used too
-	Freeze         bool          // L1 may be served during a disconnect
+	Canary         time.Duration // the interval of Options.Canary; 0 for none
+	Degrade        bool          // a server that refuses tracking is used anyway, without the staleness bound
+	Freeze         bool          // ServeStale: L1 may be served while the tracking connection is down
 	FollowReplicas bool
 	TrackKeys      bool // per-key tracking replaces BCAST
 
-	// With PromptStart, a write pause or a silent node delays Open by about RemoteTimeout instead of Dialer.Timeout.
-	// LOADING then does not fail Open.
+	// PromptStart is set for drop-in clients, which should start as fast as the client that they wrap. A write pause or
+	// an unresponsive cluster node then delays Open by about RemoteTimeout instead of Dialer.Timeout, and LOADING does
+	// not fail Open.
 	PromptStart bool
 
 	DegradedMode func() Mode             // returns the best mode for a server without tracking
 	CacheOf      func(key string) string // returns the prefix of a key's cache
-	AbsentKey    func(key string) string // see send.Config
+	AbsentKey    func(key string) string // returns a nonexistent key with the same slot and prefix
 
 	Local      *localcache.Cache
 	Background *background.Group // stopped before Pool.Close
@@ -45,7 +46,7 @@ func (c *Config) readsReplicas() bool { return c.Redis.ReadNodeSelector != nil }
 
 func (c *Config) usesSentinels() bool { return c.Redis.Sentinel.MasterSet != "" }
 
-// trackingTimeout limits a round trip on a tracking connection.
+// trackingTimeout returns the timeout of a round trip on a tracking connection.
 func (c *Config) trackingTimeout() time.Duration {
 	return max(tracking.DefaultDeadline, c.RemoteTimeout)
 }
@@ -72,7 +73,7 @@ func (c *Config) checkSingleServer() error {
 		"name them in Redis.Standalone.ReplicaAddress, or name sentinels or a node of a cluster")
 }
 
-// warnOnce logs the error of a repeated operation, unless it repeats earlier ones. A success resets repeats.
+// warnOnce logs the error of a periodic operation, unless the same error was just logged. A nil error resets repeats.
 func (c *Config) warnOnce(ctx context.Context, repeats *errs.Repeats, message, address string, err error) {
 	if err == nil {
 		repeats.Reset()

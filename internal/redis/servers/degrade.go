@@ -9,13 +9,14 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// recoveryInterval is how often a degraded server is tried again where its tracker does not retry by itself.
+// recoveryInterval is how often recoveryLoop tests whether tracking works again on a degraded server.
 const recoveryInterval = 5 * time.Second
 
 // ModeSince returns when the mode last changed, or zero, and why the mode is not ByTracking.
 func (t *Tracking) ModeSince() (since time.Time, reason error) { return t.mode.lastChange() }
 
-// degrade leaves tracking, for a reason that the connection with this number has given.
+// degrade switches the server from tracking to a weaker Mode, and logs why. connection is the number of the tracking
+// connection that showed the problem. If a newer connection exists, degrade does nothing.
 func (t *Tracking) degrade(ctx context.Context, connection uint64, reason error) {
 	s, p := t.server, t.pool
 	changed := t.mode.degrade(connection, reason, p.DegradedMode)
@@ -29,7 +30,7 @@ func (t *Tracking) degrade(ctx context.Context, connection uint64, reason error)
 		slog.String("error", reason.Error()))
 }
 
-// promote returns to tracking, after the connection with this number has passed its probe.
+// promote returns a degraded server to tracking, after the tracking connection with this number has passed its probe.
 func (t *Tracking) promote(ctx context.Context, connection uint64) {
 	s, p := t.server, t.pool
 	changed := t.mode.promote(connection)
@@ -41,7 +42,8 @@ func (t *Tracking) promote(ctx context.Context, connection uint64) {
 		slog.String("server", s.Node.Address))
 }
 
-// verify probes the live connection, and promotes or degrades the server. Without Degrade, a missing push is an error.
+// verify tests with a write that the live tracking connection delivers invalidations, and promotes or degrades the
+// server. Without Degrade, a missing push is an error.
 func (t *Tracking) verify(ctx context.Context) error {
 	connection, up := t.mode.connection()
 	if t.mode.degraded() && !up {
@@ -54,7 +56,7 @@ func (t *Tracking) verify(ctx context.Context) error {
 	case err == nil:
 		t.promote(ctx, connection)
 	case noPush && latest != connection:
-		return t.verify(ctx) // the push was lost with its connection, which says nothing about the next one
+		return t.verify(ctx) // the connection was replaced during the probe, so test the new one
 	case noPush && t.pool.Degrade:
 		t.degrade(ctx, connection, err)
 		return nil
@@ -79,13 +81,13 @@ func (t *Tracking) recoveryLoop(ctx context.Context) {
 		connection, up := t.mode.connection()
 		due := changed || !time.Now().Before(next)
 		switch {
-		case t.source() == nil && (due || t.server.Unreachable()): // only an answer ends the outage
+		case t.source() == nil && (due || t.server.Unreachable()): // in an outage, retry at every tick
 			next = time.Now().Add(recoveryInterval)
-			_ = t.reopen(ctx) // Status has the error
+			_ = t.reopen(ctx) // Status reports the error
 		case up && t.server.Degraded() && due:
 			next = time.Now().Add(recoveryInterval)
 			_ = t.verify(ctx)
-		case !up && !changed: // the tracker records the reason for a loss just after it reports the loss
+		case !up && !changed: // wait a tick: the tracker sets LastError only after it has reported the loss
 			if last := t.Status().LastError; errors.Is(last, tracking.ErrNoTracking) {
 				t.degrade(ctx, connection, last)
 			}
@@ -93,15 +95,15 @@ func (t *Tracking) recoveryLoop(ctx context.Context) {
 	}
 }
 
-// UpdateDegraded moves degraded servers between ByMessages and ByTTL.
-// L1 keeps its entries: DegradedTTL bounds them in both modes.
+// UpdateDegraded switches degraded servers between ByMessages and ByTTL, as the bus comes and goes. L1 keeps its
+// entries, because DegradedTTL limits their age in both modes.
 func (p *Pool) UpdateDegraded() {
 	for _, s := range p.All() {
 		s.mode.updateDegraded(p.DegradedMode)
 	}
 }
 
-// FlushDegraded flushes the shards of degraded servers.
+// FlushDegraded drops L1's entries of the degraded servers, which rely on the bus, after bus messages were lost.
 func (p *Pool) FlushDegraded() {
 	for _, s := range p.All() {
 		flushed := s.mode.ifDegraded(s.Shard.Flush)

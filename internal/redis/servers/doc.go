@@ -1,8 +1,9 @@
-// Package servers knows which Redis server answers for a key, and whether L1 may keep its reply.
+// Package servers knows which Redis server answers for a key, and whether L1 may cache its reply.
 //
-// A [Pool] routes keys to primaries. A [Server] joins a shard of L1, the [Tracking] that keeps the shard coherent, and
-// a send.Client for commands. The pool's protocol decides whether invalidations come from tracking connections or from
-// a bus. The package knows nothing of what a key holds. It calls upward only through [Listener].
+// A [Pool] routes keys to primaries. A [Server] joins three parts: a shard (L1's state for that server), the [Tracking]
+// that keeps the shard coherent, and a send.Client for commands. The pool's protocol decides whether invalidations come
+// from tracking connections or from a bus. The package knows nothing of what a key holds. It calls upward only through
+// [Listener].
 //
 // These loops run in the background:
 //
@@ -14,9 +15,9 @@
 //
 // The code relies on these rules:
 //
-//   - L1 keeps a reply only under the shard of the server that sent it: see [Server.ShardFor].
-//   - A shard is live only while a tracking connection or the bus protects it, or while its server is degraded and
-//     every entry has a short TTL.
+//   - L1 caches a reply only under the shard of the server that sent it: see [Server.ShardFor].
+//   - A shard is live only while a tracking connection or the bus delivers its invalidations, or while its server is
+//     degraded and every entry has a short TTL.
 //   - When a slot leaves a server or begins to migrate, L1 flushes that server's shard before its watermark advances.
 //   - The methods of a tracking.Handler run on the goroutine that reads pushes, and must not block.
 package servers

@@ -10,7 +10,7 @@ import (
 
 const (
 	fallbackDelay = time.Second            // how long a node that has lost its replica waits for another one
-	fallbackRetry = 100 * time.Millisecond // the first backoff of connections to the primary
+	fallbackRetry = 100 * time.Millisecond // the first backoff between attempts to track the primary
 )
 
 // A fallbackState says where the invalidations of a primary come from, with FollowReplicas.
@@ -23,27 +23,28 @@ const (
 	awaitingReplica fallbackState = "awaiting a replica"   // there is no source, and another replica may take over
 	connecting      fallbackState = "connecting"           // there is no source: open the own connection
 	backingOff      fallbackState = "backing off"          // there is no source, and the last attempt was recent
-	replacingOwn    fallbackState = "replacing the source" // L1 keeps ignoring the own connection: close it
+	replacingOwn    fallbackState = "replacing the source" // L1 is not using the own connection: reopen it
 )
 
-// sourceFacts are what fallbackLoop observes. Other goroutines change them.
+// sourceFacts is a snapshot of where a primary's invalidations come from. fallbackLoop decides its next step from it.
 type sourceFacts struct {
-	followed        bool // a replica is the source
+	followed        bool // a replica delivers the invalidations
 	hasOwn          bool // the primary has its own tracking connection
-	ownIgnored      bool // that connection is live, but the shard is not: it went live or down during a switch
-	needPrimary     bool // see replicaSelector.requirePrimary
+	ownIgnored      bool // that connection is live, but L1 is not, because an event was dropped during a switch
+	needPrimary     bool // no replica may take over until the primary has been tracked again
 	severalReplicas bool
 }
 
-// A fallback holds the timers from which, together with the facts, the state follows.
+// A fallback holds the timers of fallbackLoop. They and the sourceFacts determine the fallbackState.
 type fallback struct {
-	ignoredSince  time.Time // zero unless ownIgnored
-	awaitingSince time.Time // zero unless a replica has been awaited since the last source
+	ignoredSince  time.Time // since when sourceFacts.ownIgnored is true, or zero
+	awaitingSince time.Time // since when the node has waited for another replica, or zero
 	nextAttempt   time.Time
 	backoff       background.Backoff
 }
 
-// next returns the state, and how long it lasts if the facts stay the same. A state with an action lasts no time.
+// next returns the current state, and how long to wait before looking again. The wait is 0 for a state in which
+// fallbackLoop must act.
 func (f *fallback) next(facts sourceFacts, now time.Time) (fallbackState, time.Duration) {
 	if !facts.ownIgnored {
 		f.ignoredSince = time.Time{}
@@ -79,7 +80,7 @@ func (f *fallback) withoutSource(facts sourceFacts, now time.Time) (fallbackStat
 	return connecting, 0
 }
 
-// attempted takes the result of connecting, and returns the delay before the next attempt.
+// attempted records the result of an attempt to track the primary, and returns the delay before the next attempt.
 func (f *fallback) attempted(err error, now time.Time) time.Duration {
 	if err == nil {
 		f.backoff.Reset()

@@ -14,12 +14,12 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// Fence returns once L1 has applied every write that was acknowledged before the call.
-// A replica that does not catch up in time is suspended until it does.
+// Fence returns once L1 has applied every write that was acknowledged before the call. If a replica does not catch up
+// in time, L1 stops serving that replica's entries until it does.
 func (p *Pool) Fence(ctx context.Context) error {
 	since := replica.NextTick()
 	if p.unowned != nil {
-		p.unowned.replicas.raiseMinWatermark(since) // so that later reads share no earlier fetch: see LastFence
+		p.unowned.replicas.raiseMinWatermark(since) // advances LastFence for keys whose owner is unknown
 	}
 	return p.timeFence(ctx, func() error {
 		return InParallel(p.All(), func(s *Server) error { return s.fenceOrSuspendReplica(ctx, since) })
@@ -30,7 +30,8 @@ func (p *Pool) Fence(ctx context.Context) error {
 func (s *Server) fenceOrSuspendReplica(ctx context.Context, since localcache.Instant) error {
 	s.replicas.raiseMinWatermark(since)
 	fenced, err := s.fence(ctx, since)
-	if errors.Is(err, errOpening) { // L1 holds nothing of the server, and whatever it fetches later is new enough
+	// The server's first connection is still opening. L1 holds none of its keys, and any later fetch is new enough.
+	if errors.Is(err, errOpening) {
 		return nil
 	}
 	replicaIsBehind := err != nil && Fenced(err)
@@ -38,15 +39,16 @@ func (s *Server) fenceOrSuspendReplica(ctx context.Context, since localcache.Ins
 		fenced.server.Shard.Suspend()
 		return nil
 	}
-	// A session's request goes on. The loss has suspended only the primary's shard, and the replica's may be behind.
+	// The fence has failed, but a caller such as package session goes on reading. The lost connection has suspended
+	// only the primary's entries, so suspend the replica's too, which may be behind.
 	if r := s.Replica(); r != nil && errors.Is(err, tracking.ErrLinkDown) && !s.pool.Freeze {
 		r.Shard.Suspend()
 	}
 	return err
 }
 
-// FencePrimaries is Fence for a reader of all keys of some primaries, who uses no replicas.
-// It also renews their Placement.
+// FencePrimaries is Fence for a caller that reads all keys of some primaries and no replica, such as a mirror. It also
+// refreshes the Placement of those primaries.
 func (p *Pool) FencePrimaries(ctx context.Context, primaries []*Server) error {
 	began := localcache.Now()
 	return p.timeFence(ctx, func() error {
@@ -73,7 +75,8 @@ func (p *Pool) timeFence(ctx context.Context, fence func() error) error {
 	return err
 }
 
-// FenceForRead fences this server within RemoteTimeout. After a failure the read can ask Redis: see Fenced.
+// FenceForRead fences this server, with a timeout of RemoteTimeout. If it fails, the read can ask Redis instead of L1.
+// Pass the error to Fenced.
 func (s *Server) FenceForRead(ctx context.Context) error {
 	return s.fenceWithin(ctx, s.pool.RemoteTimeout)
 }
@@ -102,17 +105,18 @@ func (s *Server) fence(ctx context.Context, since localcache.Instant) (r *replic
 	return r, err
 }
 
-// LastFence returns an instant that is not before the start of the last Pool.Fence.
-// A session's request goes on if that fails.
+// LastFence returns an instant at or after the start of the last Pool.Fence, even a failed one. Later reads must not
+// use an older fetch or replica, because a caller such as package session goes on reading after a failed fence.
 func (s *Server) LastFence() localcache.Instant { return s.replicas.minWatermark.Load() }
 
-// Fenced reports whether a fence has covered the primary. If only the replica is behind, the read goes to the primary.
-// A tracking connection that is down because its replica was behind has covered nothing.
+// Fenced reports whether a fence with this result has succeeded at least for the primary. That includes ErrBehind,
+// after which the read avoids the replica. It excludes ErrBehind as the reason for a lost tracking connection.
 func Fenced(err error) bool {
 	return err == nil || errors.Is(err, replica.ErrBehind) && !errors.Is(err, tracking.ErrLinkDown)
 }
 
-// fence fences the source. It fails for a degraded server.
+// fence waits until the server's source of invalidations has delivered all earlier writes. It fails for a degraded
+// server.
 func (t *Tracking) fence(ctx context.Context) error {
 	if !t.server.Degraded() {
 		return t.fenceSource(ctx)
@@ -126,10 +130,11 @@ func (t *Tracking) fence(ctx context.Context) error {
 	return err
 }
 
-// errOpening is why a server has no source before its first attempt to open has ended.
+// errOpening is the error of a fence while the first attempt to open the server's tracking connection is still running.
 var errOpening = errors.New("the server's first connection is being opened")
 
-// fenceSource fences the source in any mode, and the next source if the node switches meanwhile.
+// fenceSource is fence, even for a degraded server. If the node switches between the primary's and a replica's
+// connection meanwhile, it fences the new source.
 func (t *Tracking) fenceSource(ctx context.Context) error {
 	for {
 		source := t.source()

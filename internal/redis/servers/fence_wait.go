@@ -10,10 +10,12 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A read of an item in L1 waits for a fence only to save a fetch. So it waits about as long as a few fetches take.
-// Pushes can be late while Redis answers reads at once.
+// A read that finds its item in L1, but with too old a watermark, can fence or fetch. The fence only saves a fetch, so
+// the read waits about as long as a few fetches take. Waiting longer would not pay, because pushes can be late while
+// Redis answers reads at once.
 
-const loadFenceShare = 2 // of RemoteTimeout, if the read would otherwise go to the loader
+// If Redis is unreachable, the alternative to a fence is the loader, so a read waits RemoteTimeout / loadFenceShare.
+const loadFenceShare = 2
 
 // maxFenceWait returns how long a read waits for a fence.
 func (s *Server) maxFenceWait() time.Duration {
@@ -28,10 +30,10 @@ func (s *Server) FenceIsOverdue() bool {
 	return s.Shard.Live() && int64(s.Shard.AsOf()) < s.lateFence.Load()
 }
 
-// FenceIsPrompt reports whether a fence is expected to end within a read's maximum wait, and within its bound if that is
-// positive.
+// FenceIsPrompt reports whether a read should fence rather than fetch: the fence's two round trips are expected to fit
+// into maxFenceWait. They must also fit into bound, the read's staleness bound, if that is positive.
 func (s *Server) FenceIsPrompt(bound time.Duration) bool {
-	if s.FenceIsOverdue() || s.replicas.follows() { // that fence would wait for a replication heartbeat
+	if s.FenceIsOverdue() || s.replicas.follows() { // with FollowReplicas, a fence waits for a replication heartbeat
 		return false
 	}
 	roundTrip := s.Status().RoundTrip
@@ -42,11 +44,12 @@ func (s *Server) FenceIsPrompt(bound time.Duration) bool {
 	return 2*roundTrip <= s.maxFenceWait()
 }
 
-// FenceBriefly is FenceForRead for a read that can ask Redis instead. It leaves the caller three quarters of its time.
+// FenceBriefly is FenceForRead for a read that can ask Redis instead. It waits at most maxFenceWait, and at most a
+// quarter of the time until ctx's deadline.
 func (s *Server) FenceBriefly(ctx context.Context) error { return s.fenceBriefly(ctx, 0) }
 
-// FenceUnlessLate is FenceBriefly for a derived value. Its computation is slower than a fence that takes the usual
-// time, so a short deadline does not cut that fence off.
+// FenceUnlessLate is FenceBriefly for a derived value. Recomputing the value takes longer than a normal fence, so a
+// short deadline does not cut the wait below a few usual round trips.
 func (s *Server) FenceUnlessLate(ctx context.Context) error {
 	return s.fenceBriefly(ctx, send.HedgeRoundTrips*s.Send.UsualRoundTrip())
 }
@@ -67,7 +70,7 @@ func (s *Server) fenceBriefly(ctx context.Context, atLeast time.Duration) error 
 func (s *Server) adviseLongerBound(roundTrip, bound time.Duration) {
 	s.warnTooFar.Do(func() {
 		ctx := context.Background()
-		if 2*s.Send.UsualRoundTrip() > bound { // otherwise only the pushes are late, which passes
+		if 2*s.Send.UsualRoundTrip() > bound { // otherwise only the pushes are late, which is temporary
 			ctx = usercode.Advice(ctx)
 		}
 		s.pool.Logger.LogAttrs(ctx, slog.LevelWarn,

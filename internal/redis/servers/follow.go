@@ -8,25 +8,26 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A server pushes each write to each node, which slows down a primary with many nodes.
-// With FollowReplicas, a replica pushes in its place.
-// The replica's connection then protects the primary's shard, and replication heartbeats give the watermark.
+// A server pushes each write to each node, which slows down a primary with many nodes. With FollowReplicas, a node
+// "follows" a replica: it gets the primary's invalidations from a tracking connection to that replica. Replication
+// heartbeats (package replica) measure the replica's lag, and so give the watermark.
 //
 // A node starts on the primary, and switches once a replica keeps up. The switch keeps L1, because the two connections
 // overlap. If the replica is lost, another one may take over. Otherwise the node falls back to the primary.
 
-// errDropped is why a replica that is gone or unusable is left.
+// errDropped is the reason for no longer using a replica that has disappeared or is unusable.
 var errDropped = errors.New("nearcache: the replica is no longer followed")
 
-// follows reports whether a replica pushes in place of the primary.
+// follows reports whether the node gets this primary's invalidations from a replica.
 func (rs *replicaSelector) follows() bool { return rs.followed.Load() != nil }
 
-// requirePrimary keeps replicas from becoming the source until a connection to the primary has opened.
+// requirePrimary makes the node track the primary itself next. No replica takes over until that connection has opened.
 func (rs *replicaSelector) requirePrimary() { rs.needPrimary.Store(true) }
 
 func (rs *replicaSelector) wakeFallback() { rs.moved.Give() }
 
-// switchToReplica follows the candidate, if its pushes began before asOf, the watermark of the present source.
+// switchToReplica starts to follow the candidate replica without flushing L1, if no write can fall between the two
+// connections. That holds if the replica's pushes began before asOf, the watermark of the present source.
 func (rs *replicaSelector) switchToReplica(asOf localcache.Instant) {
 	s, r := rs.primary, rs.candidate.Load()
 	if r != nil && s.MayFollowReplica() && !s.Degraded() {
@@ -52,14 +53,16 @@ func (r *replicaState) takeOver(asOf localcache.Instant) {
 	r.selector.follow(r)
 }
 
-// follow makes a replica the source in place of a live one. The caller holds the replica's lock.
+// follow makes a replica the source of invalidations, in place of a source that is still live. The caller holds the
+// replica's lock.
 func (rs *replicaSelector) follow(r *replicaState) {
 	rs.followed.Store(r)
 	rs.wakeFallback()
 }
 
-// onReplicaWatermark advances the primary's watermark, or makes the replica the source if there is none.
-// The caller holds the replica's lock.
+// onReplicaWatermark handles a new watermark from a replica. If the replica is followed, the watermark of the primary's
+// entries advances. If the primary has no source of invalidations, the replica may become the source. The caller holds
+// the replica's lock.
 func (rs *replicaSelector) onReplicaWatermark(r *replicaState, asOf localcache.Instant) {
 	s, followed := rs.primary, rs.followed.Load()
 	if rs.pool.IsClosed() || s.Degraded() {
@@ -78,7 +81,8 @@ func (rs *replicaSelector) onReplicaWatermark(r *replicaState, asOf localcache.I
 	}
 }
 
-// restartOn starts a new epoch with a replica as the source. The caller holds the replica's lock.
+// restartOn makes a replica the source of invalidations after a period without one. L1 starts a new epoch, because
+// writes may have been missed. The caller holds the replica's lock.
 func (rs *replicaSelector) restartOn(r *replicaState, asOf localcache.Instant) {
 	s := rs.primary
 	samePrimary := s.pinned.Vouch(r.clock.Primary())
@@ -90,7 +94,7 @@ func (rs *replicaSelector) restartOn(r *replicaState, asOf localcache.Instant) {
 	rs.wakeFallback()
 }
 
-// yieldToPrimary makes the primary the source until the replica keeps up again.
+// yieldToPrimary stops following this replica, so that the node tracks the primary until the replica keeps up again.
 func (r *replicaState) yieldToPrimary(why error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -100,7 +104,8 @@ func (r *replicaState) yieldToPrimary(why error) {
 	}
 }
 
-// unfollow leaves the primary without a source, if r is followed. The caller holds the replica's lock.
+// unfollow stops taking invalidations from r, if r is followed. The primary then has no source of invalidations, as
+// after a disconnect. The caller holds the replica's lock.
 func (rs *replicaSelector) unfollow(r *replicaState, why error) {
 	if !r.isFollowed() {
 		return
@@ -112,8 +117,8 @@ func (rs *replicaSelector) unfollow(r *replicaState, why error) {
 	rs.wakeFallback()
 }
 
-// learnSlots asks the primary for its slots after a heartbeat has shown a change.
-// Until they are known, L1 keeps none of the primary's replies.
+// learnSlots asks the primary for its cluster slots after a replication heartbeat has shown that they changed. Until
+// the slots are known, L1 caches none of the primary's replies.
 func (rs *replicaSelector) learnSlots(ctx context.Context) (known bool) {
 	s, r := rs.primary, rs.followed.Load()
 	if r == nil || !s.inCluster() || r.slots.Load() != nil {
@@ -129,7 +134,7 @@ func (rs *replicaSelector) learnSlots(ctx context.Context) (known bool) {
 	return r.adoptSlots(slots)
 }
 
-// adoptSlots takes the primary's slots, if the replication heartbeats confirm them.
+// adoptSlots stores the primary's slots, if they match the checksum in the last replication heartbeat.
 func (r *replicaState) adoptSlots(slots *topology.SlotSet) (confirmed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -12,16 +12,17 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// Mode returns what keeps the server's shard coherent.
+// Mode returns how L1's entries from this server are invalidated.
 func (s *Server) Mode() Mode { return s.mode.load() }
 
-// ShownMode returns the mode that users see.
+// ShownMode returns the mode to report to users. It differs from Mode with RequireBus, where it is ByMessages.
 func (s *Server) ShownMode() Mode { return s.pool.protocol.shownMode(s) }
 
 // Status returns the state of the server's source of invalidations, or why there is none.
 func (s *Server) Status() tracking.Status { return s.Tracking.Status() }
 
-// Degraded reports whether the server pushes no invalidations. Its shard then has no staleness bound.
+// Degraded reports whether the server is used without tracking, as the option Degrade allows. MaxStaleness then does
+// not hold for its entries.
 func (s *Server) Degraded() bool { return s.Mode() != ByTracking }
 
 // Pushes reports whether a live tracking connection reports the changes of the keys that this node has fetched.
@@ -29,10 +30,12 @@ func (s *Server) Pushes() bool {
 	return s.pool.Capabilities().SeesOtherWriters && !s.Degraded() && s.Shard.Live()
 }
 
-// PushesAll is Pushes for all of the server's keys under the prefixes.
+// PushesAll reports whether Redis currently pushes the changes of all the server's keys under the prefixes, even of
+// keys that this node has not read.
 func (s *Server) PushesAll() bool { return s.pool.Capabilities().PushesUnreadKeys && s.Pushes() }
 
-// TrackedSince reports whether every write since an instant has been pushed, except those within the bound.
+// TrackedSince reports whether this node has received a push for every write since an instant, except for writes less
+// than bound ago.
 func (s *Server) TrackedSince(since localcache.Instant, bound time.Duration) bool {
 	status := s.Status()
 	uptime := time.Since(status.Since)
@@ -40,12 +43,13 @@ func (s *Server) TrackedSince(since localcache.Instant, bound time.Duration) boo
 	return status.Live && s.PushesAll() && now.Sub(since) < uptime && s.Shard.AsOf() >= now.Add(-bound)
 }
 
-// Gaps counts the times when the server's keys may have changed without a push. It grows before the watermark passes
-// such a change. Unlike the shard's epoch, it ignores local flushes and slot moves.
+// Gaps counts the times when the server's keys may have changed without a push, as in a reconnect. The count grows
+// before the watermark passes such a change. Unlike L1's epoch, it ignores local flushes and slot moves.
 func (s *Server) Gaps() uint64 { return s.mode.gaps.Load() }
 
-// CheckTracked returns why one of the primaries pushes nothing under a prefix, or nil. The error wraps ErrNoTracking or
-// ErrLinkDown of package tracking. It ignores connections that are only being replaced.
+// CheckTracked returns an error if one of the primaries currently sends no invalidations for a prefix. The error wraps
+// ErrNoTracking or ErrLinkDown of package tracking. A connection that is only being reopened with other prefixes does
+// not count.
 func (p *Pool) CheckTracked(prefix string, primaries []*Server) (down error) {
 	if !lists.UnderOneOf(prefix, p.Tracked()) {
 		return fmt.Errorf("%w: Client.SetUntracked has turned it off for %q", tracking.ErrNoTracking, prefix)
@@ -64,17 +68,18 @@ func (p *Pool) CheckTracked(prefix string, primaries []*Server) (down error) {
 	return down
 }
 
-// Outage returns why and since when the server does not answer, if its source does not show that.
+// Outage returns why and since when commands cannot reach the server, for an outage that Status does not show. An
+// example is a live tracking connection while all new dials fail.
 func (s *Server) Outage() (since time.Time, why error) { return s.pool.protocol.outage(s) }
 
 // Unreachable reports whether the server is known not to answer.
 func (s *Server) Unreachable() bool { return s.pool.protocol.unreachable(s) }
 
-// markReachable lets reads go to the server again.
+// markReachable closes the server's circuit breaker, so that reads go to the server again.
 func (s *Server) markReachable() { s.Send.Circuit.Close() }
 
-// silent reports whether the server has answered no heartbeat or check that was sent within RemoteTimeout.
-// A command that has timed out has then not merely been slow.
+// silent reports whether the server is unresponsive: it has answered no heartbeat or check that was sent within the
+// last RemoteTimeout. A command's timeout then indicates an outage, and not just a slow command.
 func (s *Server) silent() bool {
 	answered, interval := s.Tracking.lastAnswered()
 	timeout := s.pool.RemoteTimeout
@@ -86,15 +91,15 @@ func (s *Server) Healthy() bool {
 	return s.Primary == nil && !s.Degraded() && !s.Unreachable() && s.Send.Healthy()
 }
 
-// AnswersReads reports whether the server answered the last reads.
-// A live tracking connection outweighs an open circuit.
+// AnswersReads reports whether reads of the server are expected to succeed. An open circuit breaker counts only if the
+// server is also known to be unreachable, as by a lost tracking connection.
 func (s *Server) AnswersReads() bool {
 	down := s.pinned.DialFailure() != nil || s.Send.Circuit.IsOpen() && s.Unreachable()
 	return !down && !s.Send.Refusals.Refuses(send.Reads)
 }
 
-// reconnectLoop notices without traffic that the server is reachable again, that a refusal has ended, or that its name
-// has moved.
+// reconnectLoop checks the server periodically. So even an idle node notices that the server is reachable again, that
+// it accepts refused commands again, or that its DNS name has moved.
 func (s *Server) reconnectLoop(ctx context.Context) {
 	for background.Pause(ctx, retryInterval) == nil {
 		s.Send.RecheckRefusals(ctx)
@@ -106,13 +111,14 @@ func (s *Server) reconnectLoop(ctx context.Context) {
 	}
 }
 
-// checkDataConnections closes the circuit if the server is reachable. It sends a command only if that is in doubt.
+// checkDataConnections closes the circuit breaker if the server is reachable. It sends a PING only if the last dial has
+// failed, the server seems down, or redialsName is true.
 func (s *Server) checkDataConnections(ctx context.Context) {
 	failure := s.pinned.DialFailure()
 	reachable := failure == nil && !s.Unreachable()
 	s.Send.Refusals.Record(ctx, send.Connections, "", failure)
 	if reachable {
-		s.markReachable() // any dial may have ended the failure, even that of a refused tracking connection
+		s.markReachable() // some other dial may have cleared the failure without a command's reply
 	}
 	if reachable && !s.redialsName() {
 		return
@@ -125,8 +131,8 @@ func (s *Server) checkDataConnections(ctx context.Context) {
 	}
 }
 
-// redialsName reports whether ClientOption.ConnLifetime makes the connections follow a name.
-// Only a command replaces an expired connection, so a node that only hits must send one.
+// redialsName reports whether the user has set ClientOption.ConnLifetime, so that connections are redialed and follow a
+// DNS change. Only a command replaces an expired connection, so a node whose reads all hit L1 must send one.
 func (s *Server) redialsName() bool {
 	return s.pool.Redis.ConnLifetime > 0 && !s.inCluster() && !s.pool.usesSentinels()
 }

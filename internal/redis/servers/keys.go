@@ -5,24 +5,25 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// keyTracked is the protocol in which a tracking connection reports only the keys that were read on it.
-// Package send routes those reads.
+// keyTracked is the protocol of per-key tracking (RequireKeyTracking): a tracking connection reports only the keys that
+// were read on it. Package send routes those reads.
 type keyTracked struct{ tracked }
 
 func (keyTracked) capabilities() Capabilities {
 	return Capabilities{SeesOtherWriters: true, RegistersKeys: true, WatchesServers: true}
 }
 
-// A keyHandler makes its tracker leave BCAST off, and passes each connection to the server's reads.
+// A keyHandler is the tracking.Handler for per-key tracking. Its method ReadOn makes the tracker leave BCAST off.
 type keyHandler struct{ *Tracking }
 
-// ReadOn is called by package tracking.
+// ReadOn receives each new tracking connection from package tracking, and makes the server's reads use it.
 func (h keyHandler) ReadOn(connection conn.KeyTracking) { h.server.Send.SetKeyTracking(connection) }
 
 // registers implements send.Config.Registers.
 func (p *Pool) registers(key string) bool { return lists.UnderOneOf(key, p.wantedPrefixes()) }
 
-// LatestEpoch returns the shard's epoch, or else the one that has ended with the last tracking connection.
+// LatestEpoch returns L1's current epoch for this server. While the tracking connection is down, it returns the epoch
+// that ended with that connection.
 func (s *Server) LatestEpoch() uint64 {
 	if epoch := s.Shard.Epoch(); epoch != 0 {
 		return epoch

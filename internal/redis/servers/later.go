@@ -28,17 +28,18 @@ func (p *Pool) OpenLater(ctx context.Context, cause error) error {
 	}
 	option := conn.WrapDials(p.serverOption(p.Redis.InitAddress[0]), refuse)
 	p.discoveryFailed(cause)
-	placeholder, _ := rueidis.NewClient(option) // it returns a client despite the dial error
+	placeholder, _ := rueidis.NewClient(option) // rueidis returns a client even though the dial fails
 	p.setRedirector(conn.Retrying(placeholder, p.RemoteTimeout))
 	p.Warn(ctx, "nearcache: Redis is unavailable, and every read goes to its loader; will try again", cause)
 	p.Background.Start(p.primaries.run)
 	return nil
 }
 
-// markLate leaves all keys without an owner until finishLateOpen. It must precede run.
+// markLate keeps all keys unrouted until finishLateOpen, so that reads go to the loader. Call it before run starts.
 func (p *primaries) markLate() { p.late = true }
 
-// finishLateOpen replaces the placeholder of OpenLater, once a server is ready.
+// finishLateOpen completes OpenLater once a server is open: it replaces the placeholder client, and starts routing keys
+// to Redis.
 func (p *primaries) finishLateOpen(ctx context.Context) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -55,7 +56,8 @@ func (p *primaries) finishLateOpen(ctx context.Context) {
 	p.route()
 }
 
-// verifyLate closes a tracking connection that fails its probe, as Open would.
+// verifyLate probes a server that was first reached after OpenLater. If the probe fails, it closes the tracking
+// connection, as Open would.
 func (s *Server) verifyLate(ctx context.Context) error {
 	err := s.verify(ctx)
 	if err == nil {

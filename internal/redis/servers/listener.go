@@ -6,10 +6,11 @@ type Listener interface {
 	Invalidate(key string)
 	// Flushed reports that L1 has stopped serving a server's entries.
 	Flushed(FlushReason)
-	// Connected reports a new tracking connection. If resumed, L1 serves its old entries again.
-	// Otherwise the listener may refill them.
+	// Connected reports a new tracking connection. If resumed is true, no write was missed, and L1 serves its old
+	// entries again. Otherwise the listener may fetch those entries again.
 	Connected(s *Server, resumed bool)
-	// Wake reports that awaited pushes may never come, so waiters must ask Redis again.
+	// Wake reports that pushes may have been lost. Readers that wait for a push, such as for another node's lease, must
+	// ask Redis again.
 	Wake()
 }
 
@@ -22,7 +23,7 @@ const (
 	FlushOverflow                     // one push had too many keys
 	FlushAll                          // FLUSHALL or FLUSHDB
 	FlushGap                          // bus messages are missing or unknown
-	FlushManual                       // a caller asked for it
+	FlushManual                       // the program asked for the flush
 	FlushTopology                     // a server has lost slots, or is no longer the primary
 	FlushReasons   = iota
 )

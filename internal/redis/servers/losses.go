@@ -10,8 +10,9 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A LossCount changes whenever a server may have lost keys by a restart or an eviction.
-// Run and Evicted are zero if the server refuses INFO.
+// A LossCount identifies a server's process and counts its evictions. If two counts are equal, the server has lost no
+// key in between by a restart or an eviction. FailSafe needs that to trust a missing tombstone. Run and Evicted are
+// zero if the server refuses INFO.
 type LossCount struct {
 	Run     string
 	Evicted int64
@@ -20,7 +21,8 @@ type LossCount struct {
 	epoch uint64
 }
 
-// LossCount returns a count that was requested after the given instant, or nil if the server does not answer.
+// LossCount returns the server's LossCount from an INFO that was sent after the given instant, or nil if the server
+// does not answer. It reuses the last count if that is recent enough.
 func (s *Server) LossCount(ctx context.Context, after localcache.Instant) *LossCount {
 	count := &LossCount{asked: localcache.Now(), epoch: s.LatestEpoch()}
 	if last := s.lossCount.Load(); last != nil && last.asked > after && last.epoch == count.epoch {
@@ -53,7 +55,8 @@ func (s *Server) warnOfUnknownLosses(ctx context.Context) {
 	})
 }
 
-// KnownLosses returns an earlier count of a primary without a round trip, or nil if its run ID is unknown.
+// KnownLosses returns the last LossCount of a primary without a round trip. If none was read yet, it returns the count
+// at the server's start, with no evictions. It returns nil if the run ID is unknown.
 func (s *Server) KnownLosses() *LossCount {
 	var run string
 	if s.pinned != nil {

@@ -13,14 +13,14 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A Mode is what keeps a server's shard coherent.
+// A Mode says how L1's entries from one server are invalidated.
 type Mode int32
 
 // The modes, from the best to the worst.
 const (
-	ByTracking Mode = iota // the server's pushes
-	ByMessages             // messages between the nodes
-	ByTTL                  // the TTL of each entry
+	ByTracking Mode = iota // by the server's pushes
+	ByMessages             // by bus messages between the nodes
+	ByTTL                  // only by each entry's TTL
 	ByNothing              // L1 is not used
 )
 
@@ -31,24 +31,24 @@ func (m Mode) String() string {
 	return fmt.Sprintf("Mode(%d)", int(m))
 }
 
-// modeState changes a server's mode and the state of its shard together.
-// Without Degrade, the mode is always ByTracking.
+// modeState changes a server's mode and the state of its L1 shard together, under one lock. Without Degrade, the mode
+// is always ByTracking.
 //
-// A mode gets worse before the new epoch starts, and better after it.
-// So a reader whose token is still valid has seen the worse of the two modes.
+// When the mode gets worse, it changes before L1 starts a new epoch. When it gets better, it changes afterwards. So a
+// fetch that may still fill L1 has seen the worse mode, and gives its entry the short TTL of that mode.
 type modeState struct {
 	shard     *localcache.Shard
-	closed    *atomic.Bool      // the pool's
+	closed    *atomic.Bool      // points to Pool.closed
 	changed   background.Signal // wakes recoveryLoop
 	mode      atomic.Int32
-	gaps      atomic.Uint64 // see Server.Gaps
-	lostEpoch atomic.Uint64 // see Server.LatestEpoch
+	gaps      atomic.Uint64 // the result of Server.Gaps
+	lostEpoch atomic.Uint64 // the epoch that ended with the last tracking connection
 
 	mu          sync.Mutex
-	up          bool      // the tracking connection is live, trusted or not
-	connections uint64    // how many have been live; the number of the latest
-	distrusted  bool      // the last connection may have missed writes
-	watermark   time.Time // of the connection
+	up          bool      // the tracking connection is live, even if the server is degraded
+	connections uint64    // how many tracking connections have been live; also the number of the latest
+	distrusted  bool      // the last connection may have missed writes, so L1 must not resume
+	watermark   time.Time // the connection's watermark, which L1 does not use while degraded
 	since       time.Time // when the mode last changed, or zero
 	reason      error     // why the mode is not ByTracking
 }
@@ -72,9 +72,9 @@ func (m *modeState) lastChange() (since time.Time, reason error) {
 
 func (m *modeState) countGap() { m.gaps.Add(1) }
 
-// connected reports whether a new connection protects L1. That of a degraded server must first be verified.
-// unchanged means that the server has changed nothing since the previous watermark.
-// L1 then serves its old entries again, and resumed is true.
+// connected handles a new tracking connection, and reports whether L1 now relies on it. L1 does not if the server is
+// degraded, because the connection must first pass a probe. unchanged means that the server has changed nothing since
+// the previous watermark. L1 then serves its old entries again, and resumed is true.
 func (m *modeState) connected(asOf time.Time, unchanged bool) (protects, resumed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -93,12 +93,13 @@ func (m *modeState) connected(asOf time.Time, unchanged bool) (protects, resumed
 	return true, resumed
 }
 
-// disconnected stops L1 from serving the shard, and reports whether the connection had protected it.
-// With freeze, ServeStale may still use the entries.
+// disconnected stops L1 from serving the server's entries, and reports whether L1 had relied on the lost connection.
+// With freeze, ServeStale may still serve the entries.
 func (m *modeState) disconnected(why error, freeze bool) (protected bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	// A closed connection or a timeout says nothing against earlier pushes. Any other reason does.
+	// After a closed connection or a timeout, all pushes up to the watermark are still known to have arrived. Any other
+	// reason, such as a wrong role, casts doubt on them, and sets distrusted below.
 	step := failedStep(why)
 	m.up = false
 	if epoch := m.shard.Epoch(); epoch != 0 {
@@ -109,7 +110,7 @@ func (m *modeState) disconnected(why error, freeze bool) (protected bool) {
 	switch {
 	case m.degraded():
 		return false
-	case step == conn.StepDoubt: // the age of the entries is unknown
+	case step == conn.StepDoubt: // a push was missed, so the entries may be stale by any amount
 		m.shard.Doubt()
 	case freeze:
 		m.shard.Freeze()
@@ -138,8 +139,8 @@ func (m *modeState) confirm(asOf time.Time) {
 	}
 }
 
-// degrade leaves ByTracking and flushes the shard, unless there is a newer connection than the one that gave the
-// reason.
+// degrade switches from ByTracking to the mode that best returns, and drops the server's entries from L1. It does
+// nothing if the tracking connection with this number, which showed the problem, has since been replaced.
 func (m *modeState) degrade(connection uint64, reason error, best func() Mode) (changed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -184,14 +185,15 @@ func (m *modeState) set(mode Mode) {
 	m.since = time.Now()
 }
 
-// suspendIfClosed undoes a revival of the shard that has raced with Pool.Suspend.
+// suspendIfClosed suspends the shard again if the pool is closed. Otherwise a reconnect that races with Close could
+// restart the shard after Pool.Suspend, and a closed client would serve from L1.
 func (m *modeState) suspendIfClosed() {
 	if m.closed.Load() {
 		m.shard.Suspend()
 	}
 }
 
-// ifDegraded calls do while the mode cannot change, and reports whether it did.
+// ifDegraded calls do under the lock if the server is degraded, and reports whether it did.
 func (m *modeState) ifDegraded(do func()) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

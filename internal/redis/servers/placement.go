@@ -12,8 +12,9 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A Placement is what a cluster node's CLUSTER NODES has shown. A primary without slots is not tracked, yet it holds
-// the keys of a slot that it is importing, and accepts writes to them. No push and no CLUSTER SLOTS reveals that.
+// A Placement is a cluster node's reply to CLUSTER NODES: who owns and who imports each slot. It reveals a primary that
+// is importing its first slot. Such a primary is not tracked, yet it holds keys and accepts writes. Neither a push nor
+// CLUSTER SLOTS shows that.
 type Placement struct {
 	*topology.Report
 	AsOf localcache.Instant
@@ -22,8 +23,8 @@ type Placement struct {
 // placementCheck holds a server's latest Placement.
 type placementCheck struct {
 	latest  atomic.Pointer[Placement]
-	flushed replica.MinWatermark // see Server.Flushed
-	running chan struct{}        // holds a token during a check, so that those who wait share the next one
+	flushed replica.MinWatermark // the result of Server.Flushed
+	running chan struct{}        // a semaphore for one check at a time; waiting callers can reuse its result
 }
 
 func (c *placementCheck) record(p *Placement) { c.latest.Store(p) }
@@ -45,8 +46,8 @@ func (c *placementCheck) end() { <-c.running }
 // Placement returns the result of the last CheckPlacement, or nil.
 func (s *Server) Placement() *Placement { return s.placement.latest.Load() }
 
-// Flushed returns when news from Redis has last ended the shard's epoch.
-// An earlier Placement may lack the slot move that caused it.
+// Flushed returns when an event from Redis, such as FLUSHALL or a slot move, last flushed the server's entries from L1.
+// An earlier Placement may lack that slot move.
 func (s *Server) Flushed() localcache.Instant { return s.placement.flushed.Load() }
 
 func (s *Server) placedAfter(notBefore localcache.Instant) bool {
@@ -74,7 +75,7 @@ func (s *Server) checkPlacement(ctx context.Context, notBefore localcache.Instan
 	}
 	all, last := s.pool.All(), s.Placement()
 	wasContained := last == nil || last.within(all)
-	if wasContained && !next.within(all) { // the server's absences may be wrong
+	if wasContained && !next.within(all) { // an untracked server may create keys that L1 has cached as missing
 		s.Tracking.flushShards(FlushTopology)
 	}
 	s.placement.record(next)
@@ -101,8 +102,8 @@ func WithID(servers []*Server, id string) *Server {
 	return nil
 }
 
-// CheckPlacement renews the Placement of each of the primaries, unless it is later than notBefore.
-// Outside a cluster it does nothing.
+// CheckPlacement sends CLUSTER NODES to each of the primaries whose Placement is not later than notBefore. Outside a
+// cluster it does nothing.
 func (p *Pool) CheckPlacement(ctx context.Context, primaries []*Server, notBefore localcache.Instant) error {
 	due := lists.Filter(primaries, func(s *Server) bool { return p.Slotted() && !s.placedAfter(notBefore) })
 	if len(due) == 0 {
@@ -123,7 +124,9 @@ func (p *Pool) CheckPlacement(ctx context.Context, primaries []*Server, notBefor
 	return err
 }
 
-// Contained returns the latest instant at which the tracked primaries were known to hold all keys.
+// Contained returns the latest instant at which the tracked primaries were known to hold all keys, that is, no
+// untracked server owned or imported a slot. Outside a cluster it returns localcache.Never, which is later than any
+// instant.
 func (p *Pool) Contained() localcache.Instant {
 	if !p.Slotted() {
 		return localcache.Never

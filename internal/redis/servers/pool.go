@@ -18,26 +18,26 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A Pool is the Redis servers of a client.
+// A Pool holds the Redis servers of one client, and routes each key to its server.
 type Pool struct {
 	Config
 	Client rueidis.Client // finds a key's server by itself; nil without Redis
 
 	minWatermarks *replica.MinWatermarks // nil unless replicas are read
-	protocol      protocol               // see Config.TrackKeys and UseBus
+	protocol      protocol               // where invalidations come from: BCAST tracking, per-key tracking or a bus
 	routing       atomic.Pointer[routing]
-	unowned       *Server    // stands in for an owner that is unknown or not open; nil without primaries
+	unowned       *Server    // gets the keys whose owner is unknown or not open; nil if primaries is nil
 	primaries     *primaries // nil for a single server that answered Open
 	watch         watch
-	seed          maphash.Seed         // of this node's ranking of replicas
-	contained     replica.MinWatermark // see Contained
+	seed          maphash.Seed         // randomizes which replica this node prefers
+	contained     replica.MinWatermark // the result of Contained
 	closed        atomic.Bool
 
-	keepsMissing atomic.Bool // see KeepMissingKeys
+	keepsMissing atomic.Bool // set by KeepMissingKeys
 
 	// Both lists are Settings.Prefixes, without those that Client.SetUntracked has turned off.
-	wanted     atomic.Pointer[[]string] // see wantedPrefixes
-	usable     atomic.Pointer[[]string] // see Tracked
+	wanted     atomic.Pointer[[]string] // what the tracking connections should track
+	usable     atomic.Pointer[[]string] // what L1 may cache; every live connection tracks these
 	retracking sync.Mutex               // held while the connections change their prefixes
 }
 
@@ -67,12 +67,13 @@ func (p *Pool) Open(ctx context.Context) error {
 	options := &startup.Options{Redis: p.Redis, RemoteTimeout: p.RemoteTimeout, CustomDial: p.customDial}
 	err = startup.Diagnose(ctx, options, err)
 	if startup.WorthWaiting(ctx, err) {
-		return fmt.Errorf("%.0w%w", errs.ErrUnavailable, err) // it matches ErrUnavailable without its text
+		return fmt.Errorf("%.0w%w", errs.ErrUnavailable, err) // wraps ErrUnavailable without printing its text
 	}
 	return err
 }
 
-// discover prepares the pool to ask for its primaries.
+// discover sets up the discovery of primaries for the configured deployment: Sentinel, a cluster, or one address of
+// unknown kind.
 func (p *Pool) discover() *primaries {
 	switch {
 	case p.usesSentinels():
@@ -87,7 +88,8 @@ func (p *Pool) discover() *primaries {
 func (p *Pool) discoverWith(newSource func(topology.Options) topology.Source) *primaries {
 	p.watch.start()
 	p.unowned = p.newServer(tracking.Node{Address: p.Redis.InitAddress[0]}, func(_ *Server, config *send.Config) {
-		// The stand-in uses the redirector, which routes by slot. A command for an exclusive connection names no slot.
+		// This Server sends through the redirector, which routes by slot. A command that is rebuilt for an exclusive
+		// connection has lost its slot.
 		config.SharedOnly = true
 	})
 	p.primaries = newPrimaries(p, newSource(p.topologyOptions()))
@@ -95,7 +97,8 @@ func (p *Pool) discoverWith(newSource func(topology.Options) topology.Source) *p
 	return p.primaries
 }
 
-// discoveryFailed records why some keys may have no owner.
+// discoveryFailed records why the primaries could not be found. Status reports that error for the keys without an
+// owner.
 func (p *Pool) discoveryFailed(err error) { _ = p.unowned.Tracking.fail(err) }
 
 // Suspend is the first step of closing. L1 serves nothing afterwards.
@@ -120,7 +123,7 @@ func (p *Pool) Close(ctx context.Context) (err error) {
 		p.Client.Close()
 	}
 	if p.unowned != nil {
-		p.unowned.Send.Close() // it may be probing its circuit
+		p.unowned.Send.Close() // waits for a running probe of its circuit breaker
 	}
 	return err
 }
@@ -136,6 +139,7 @@ func (p *Pool) Refusals() (all []send.Refusal) {
 	return all
 }
 
-// KeepMissingKeys says that L1 may from now on keep the fact that a key does not exist. Call it before the first such
-// read. Only that fact can end without a push while a slot migrates, so other nodes spare their servers CLUSTER NODES.
+// KeepMissingKeys declares that L1 may cache not-found results. Call it before the first such read. While a slot
+// migrates, only a not-found result can become stale without a push. Heartbeats therefore watch for migrations, with
+// CLUSTER NODES, only after this call or with FollowReplicas.
 func (p *Pool) KeepMissingKeys() { p.keepsMissing.Store(true) }

@@ -10,7 +10,7 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// wantedPrefixes returns the prefixes that the tracking connections have, now or soon.
+// wantedPrefixes returns the prefixes that the tracking connections track, or will track after their reconnect.
 func (p *Pool) wantedPrefixes() []string { return *p.wanted.Load() }
 
 // Tracked returns the prefixes under which L1 may hold entries.
@@ -22,7 +22,9 @@ func (p *Pool) SetTracked(prefixes []string) { p.usable.Store(&prefixes) }
 // Retrack changes the prefixes of all tracking connections. When it returns, none is live with other prefixes.
 // The pool must not read replicas.
 func (p *Pool) Retrack(prefixes []string) {
-	if p.primaries != nil { // a server that opens meanwhile is in the routing already, or retracks by itself
+	// Hold the routing, so that no server is missed. One that opens meanwhile is either in the routing already, or
+	// picks up the new prefixes itself.
+	if p.primaries != nil {
 		release := p.primaries.holdRouting()
 		defer release()
 	}
@@ -46,21 +48,23 @@ func (p *Pool) withStablePrefixes(do func()) {
 	do()
 }
 
-// expectSwitch makes Switching true for a time, unless there is an outage already.
+// expectSwitch marks the coming reconnect as planned for the given time, so that it is not reported as an outage: see
+// Switching. It does nothing during a real outage.
 func (t *Tracking) expectSwitch(within time.Duration) {
 	if t.server.Shard.Live() || t.Switching() {
 		t.switchUntil.Store(int64(localcache.Now().Add(within)))
 	}
 }
 
-// retrack gives the server's own connection the current prefixes.
+// retrack makes the server's own tracking connection track the current prefixes. It reconnects if they have changed.
 func (t *Tracking) retrack() {
 	if tracker, ok := t.ownSource().(*tracking.Tracker); ok {
 		_ = tracker.Follow(t.prefixes()) // it fails only for AllKeys, which never changes
 	}
 }
 
-// prefixes returns the pool's prefixes. A replica that may be followed adds its heartbeats.
+// prefixes returns the prefixes to track on this server. With FollowReplicas, a replica also tracks the keys of its
+// replication heartbeats.
 func (t *Tracking) prefixes() []string {
 	s, wanted := t.server, t.pool.wantedPrefixes()
 	heartbeats := replica.HeartbeatsOf(s.Node.Address)

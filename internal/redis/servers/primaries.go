@@ -14,20 +14,21 @@ import (
 )
 
 const (
-	retryInterval      = 500 * time.Millisecond // of background checks, and of discovery while a slot is unreachable
-	minRefreshInterval = 50 * time.Millisecond  // a migrating slot redirects many reads, and each asks for a refresh
+	retryInterval      = 500 * time.Millisecond // between background checks, and between retries of discovery
+	minRefreshInterval = 50 * time.Millisecond  // limits refreshes, which every redirected read asks for
 )
 
-// A watch carries news of the topology to primaries.run. The zero value, for a single server, does nothing.
+// A watch tells primaries.run that the topology may have changed. The zero value, for a single server, does nothing.
 type watch struct {
 	refresh  background.Signal // the topology may have changed
-	reported background.Signal // a tracking connection has reported latest
+	reported background.Signal // a tracking connection has stored a new topology in latest
 	latest   atomic.Pointer[tracking.Topology]
 }
 
 func (w *watch) start() { w.refresh, w.reported = background.NewSignal(), background.NewSignal() }
 
-// report replaces an unread report, and does not block.
+// report passes a topology from a tracking connection to primaries.run. It does not block, and replaces an unread
+// topology.
 func (w *watch) report(view tracking.Topology) {
 	w.latest.Store(&view)
 	w.reported.Give()
@@ -35,18 +36,18 @@ func (w *watch) report(view tracking.Topology) {
 
 // primaries keeps a Server for each primary that a topology.Source names, and publishes the routing.
 //
-// The routing only spares redirections and flushes earlier. Coherence rests on the rules in the package comment, and on
-// one more: every push evicts its key, whichever server the entry came from.
+// An outdated routing costs redirections and later flushes, but never causes a stale read. Coherence rests on the rules
+// in the package comment, and on one more: every push evicts its key, whichever server the entry came from.
 type primaries struct {
 	pool    *Pool
 	source  topology.Source
 	watch   *watch
-	members atomic.Pointer[[]tracking.Node] // of the latest view
-	opened  chan *Server                    // from openInBackground to run
-	working sync.WaitGroup                  // opens and closes servers
+	members atomic.Pointer[[]tracking.Node] // all nodes of the latest topology
+	opened  chan *Server                    // passes opened servers from openInBackground to run
+	working sync.WaitGroup                  // counts the goroutines that open and close servers
 
-	// Only connect, and later run, change the fields below. mu guards run's changes against close and Retrack.
-	// A server is first opening, then ready. It retires when a view no longer names it.
+	// Only connect, and later run, change the fields below. mu guards run's changes against close and Retrack. A server
+	// is first opening, then ready. It is retired when the topology no longer lists it as a primary.
 	mu      sync.Mutex
 	servers map[tracking.Node]*Server
 	opening map[*Server]context.CancelFunc
@@ -55,7 +56,7 @@ type primaries struct {
 	late    bool // Redis has not been reached yet: see OpenLater
 }
 
-// newPrimaries returns primaries of which none is known yet.
+// newPrimaries returns an empty set of primaries. connect or run discovers them.
 func newPrimaries(pool *Pool, source topology.Source) *primaries {
 	return &primaries{
 		pool: pool, source: source, watch: &pool.watch, opened: make(chan *Server),
@@ -65,7 +66,7 @@ func newPrimaries(pool *Pool, source topology.Source) *primaries {
 	}
 }
 
-// holdRouting keeps the routing as it is, until release is called.
+// holdRouting blocks changes of the routing until release is called.
 func (p *primaries) holdRouting() (release func()) {
 	p.mu.Lock()
 	return p.mu.Unlock
@@ -79,7 +80,7 @@ func (p *Pool) topologyOptions() topology.Options {
 	}
 }
 
-// add makes a server that is not open yet.
+// add creates the Server for a primary, without connecting.
 func (p *primaries) add(node tracking.Node) *Server {
 	p.servers[node] = p.pool.newPrimary(node, p.source.Kind() != topology.Name)
 	return p.servers[node]
@@ -130,7 +131,7 @@ func (p *primaries) run(ctx context.Context) {
 
 // refresh asks for the topology, and adopts it.
 func (p *primaries) refresh(ctx context.Context) {
-	var known []tracking.Node // the live ones first
+	var known []tracking.Node // the nodes to ask, those with a live connection first
 	for node, s := range p.servers {
 		if s.Shard.Live() {
 			known = append(known, node)
@@ -160,7 +161,8 @@ func (p *primaries) settled() bool {
 	return owned == tracking.Slots
 }
 
-// adopt routes by a new view. It opens new primaries and retires former ones.
+// adopt switches to a new topology. It opens the new primaries, publishes the routing, and retires the former
+// primaries.
 func (p *primaries) adopt(ctx context.Context, view tracking.Topology) {
 	if len(view.Slots) == 0 {
 		return // the node belongs to no cluster yet
@@ -234,7 +236,8 @@ func (p *primaries) activate(ctx context.Context, s *Server) {
 	p.route()
 }
 
-// retire closes a server that owns nothing, after its requests in flight have had their time.
+// retire stops L1 from serving a former primary's entries at once. It closes the connections after twice RemoteTimeout,
+// so that running requests can finish.
 func (p *primaries) retire(ctx context.Context, s *Server) {
 	s.suspend()
 	_ = background.Pause(ctx, 2*p.pool.RemoteTimeout)
@@ -275,6 +278,6 @@ func (p *primaries) close(ctx context.Context) error {
 	defer p.mu.Unlock()
 	var closing sync.WaitGroup
 	defer closing.Wait()
-	closing.Go(p.source.Close) // a silent sentinel must not delay the others
+	closing.Go(p.source.Close) // in parallel, because an unresponsive sentinel would delay the servers
 	return InParallel(slices.Collect(maps.Values(p.servers)), func(s *Server) error { return s.close(ctx) })
 }

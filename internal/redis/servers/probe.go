@@ -23,13 +23,14 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A testWrite is one write whose push is awaited. Its context ends when there is nothing more to wait for.
+// A testWrite is one write of a probe or a canary, whose push is awaited. Its context ends when the push arrives or the
+// wait is cancelled.
 type testWrite struct {
 	context.Context
 	cancel context.CancelCauseFunc
 	key    string
 	sent   localcache.Instant
-	lag    atomic.Int64 // until the push; 0 without one
+	lag    atomic.Int64 // nanoseconds from the write to its push; 0 without a push
 }
 
 var errTestEnded = errors.New("the test write has ended")
@@ -41,10 +42,11 @@ func (w *testWrite) onPush() {
 	w.cancel(errTestEnded)
 }
 
-// testWrites keeps the latest test write even after its end, so that a late push is not taken for an invalidation.
+// testWrites remembers the latest test write even after its end, so that a late push for it is not passed on as an
+// application's invalidation.
 type testWrites struct{ latest atomic.Pointer[testWrite] }
 
-// begin is called before the key is written. The caller defers end.
+// begin starts to wait for a key's push. Call it before the key is written, and defer end.
 func (ws *testWrites) begin(ctx context.Context, key string) *testWrite {
 	w := &testWrite{key: key, sent: localcache.Now()}
 	w.Context, w.cancel = background.WithCancelCause(ctx)
@@ -52,7 +54,7 @@ func (ws *testWrites) begin(ctx context.Context, key string) *testWrite {
 	return w
 }
 
-// pushed reports whether a push is that of the test write, which then ends.
+// pushed reports whether a pushed key is that of the latest test write, and if so ends the wait.
 func (ws *testWrites) pushed(key string) bool {
 	w := ws.latest.Load()
 	if w == nil || w.key != key {
@@ -62,14 +64,15 @@ func (ws *testWrites) pushed(key string) bool {
 	return true
 }
 
-// end ends the test write without its push.
+// end stops waiting for the push of the latest test write.
 func (ws *testWrites) end() {
 	if w := ws.latest.Load(); w != nil {
 		w.cancel(errTestEnded)
 	}
 }
 
-// IsOwnKey reports whether a key is a probe, a canary, a replication heartbeat or a test key of the command doctor.
+// IsOwnKey reports whether a key is one of the library's test keys: of a probe, a canary, a replication heartbeat or
+// `nearcache doctor`.
 func IsOwnKey(key string) bool {
 	return strings.Contains(key, "nearcache:probe:") ||
 		strings.Contains(key, "nearcache:canary:") ||
@@ -82,8 +85,8 @@ func (s *Server) newTestKey(purpose string) string {
 	return keyslot.OwnedKey(s.pool.wantedPrefixes()[0]+"nearcache:"+purpose+":"+rand.Text(), s.mayOwn)
 }
 
-// registerTestKey registers a key under per-key tracking. It first tries to write the key, because only a write can end
-// the registration.
+// registerTestKey makes Redis push the next change of a test key, under per-key tracking. It first checks that the key
+// can be written, because only a write removes the key from Redis's tracking table again.
 func (s *Server) registerTestKey(ctx context.Context, key string, write func() error) error {
 	if !s.Capabilities().RegistersKeys {
 		return nil
@@ -100,18 +103,18 @@ func (s *Server) mayOwn(slot int) bool {
 	return slots == nil || slots.Has(slot)
 }
 
-// probe proves that the server pushes.
-// A proxy may accept CLIENT TRACKING and push nothing, or lead two connections to two servers.
-// There is only a warning if the user may not write, or if the server pauses writes for longer than the probe waits.
+// probe tests with a write that the server's pushes arrive. A proxy may accept CLIENT TRACKING and push nothing, or
+// lead two connections to two servers. If the user may not write, or the server pauses writes for too long, probe only
+// logs that tracking is not verified.
 func (t *Tracking) probe(ctx context.Context) error {
 	s, p := t.server, t.pool
-	timeout := p.dialTimeout() // a late proof is better than none
+	timeout := p.dialTimeout() // generous, because a slow probe is better than a failed Open
 	if s.Primary != nil || p.PromptStart {
 		timeout = p.trackingTimeout()
 	}
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if s.Primary != nil || s.Degraded() { // the caller tries again, and relies on nothing meanwhile
+	if s.Primary != nil || s.Degraded() { // one attempt: the caller retries, and L1 does not use the pushes yet
 		return t.probeOnce(limited, cmp.Or(s.Primary, s))
 	}
 	err := p.outlastStall(limited, func() error { return t.probeOnce(limited, s) })
@@ -156,7 +159,8 @@ func (t *Tracking) probeOnce(ctx context.Context, primary *Server) error {
 		err = writeKey()
 	}
 	switch {
-	case reply.IsDenied(err): // a read-only user needs to do nothing, and any other gets an error at its first write
+	case reply.IsDenied(err):
+		// No warning: this is normal for a read-only user, and any other user gets an error at its first write.
 		p.Logger.InfoContext(ctx, "nearcache: tracking is not verified: the ACL denies the test write",
 			slog.String("error", err.Error()))
 		return nil
@@ -168,11 +172,11 @@ func (t *Tracking) probeOnce(ctx context.Context, primary *Server) error {
 			Address: primary.Node.Address, Step: "SET " + key, Kind: tracking.ErrLinkDown, Cause: err,
 		})
 	case s.Primary != nil:
-		<-write.Done() // a fence does not cover a replica's lag
+		<-write.Done() // wait for the push itself, because a fence does not cover a replica's lag
 		err = fmt.Errorf("%w: the invalidation of a write under %q did not come from the replica %s in time",
 			tracking.ErrNoTracking, prefix, s.Node.Address)
 	default:
-		err = t.fenceSource(write) // after a fence no push is in flight
+		err = t.fenceSource(write) // after the fence, the push has either arrived or is lost
 	}
 	if write.ended() {
 		return nil

@@ -15,9 +15,9 @@ import (
 // A load balancer leads to a different one each time.
 const dialsToFollow = 3
 
-// Recheck acts on a sign that the server's address now leads elsewhere. If new connections reach another primary, it
-// drops the tracking connection, which then follows. It reports whether the tracking connection is live and has no
-// reason to move. Without a run ID, the peer address identifies a server.
+// Recheck tests whether the server's address now leads to another primary, after the caller has seen a sign of that. If
+// new connections reach another primary, Recheck drops the tracking connection, which then reconnects there. settled is
+// true if the tracking connection is live and stays. Without a run ID, the peer address identifies a server.
 func (s *Server) Recheck(ctx context.Context) (settled bool) {
 	s.pool.Refresh()
 	if s.pinned == nil || !s.Shard.Live() {
@@ -49,7 +49,7 @@ func (s *Server) Recheck(ctx context.Context) (settled bool) {
 	return false
 }
 
-// identify dials the server's address, and returns what it has reached.
+// identify dials the server's address, and returns the identity and the peer address of the server that answers.
 func (s *Server) identify(ctx context.Context) (id conn.ID, peer string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.pool.dialTimeout())
 	defer cancel()

@@ -19,13 +19,14 @@ func (p *Pool) Redirector() rueidis.Client {
 	return p.Client
 }
 
-// setRedirector must precede the first command.
+// setRedirector sets the client that finds a key's server by itself. Call it before the first command.
 func (p *Pool) setRedirector(redis rueidis.Client) {
 	p.Client = redis
 	p.unowned.Send.SetRedis(redis)
 }
 
-// newRedirector makes the client for keys whose owner the routing lacks or has wrong.
+// newRedirector makes the redirector: a rueidis client for the whole deployment, which finds a key's server by itself.
+// It gets the commands whose owner the routing lacks or has wrong.
 func (p *primaries) newRedirector() (rueidis.Client, error) {
 	var reachable []string
 	for s := range p.ready {
@@ -49,7 +50,7 @@ func (p *primaries) newRedirector() (rueidis.Client, error) {
 			option.InitAddress, p.pool.Secrets.Redact(err))
 	}
 	if p.source.Kind() == topology.Cluster {
-		return redis, nil // a demoted node says MOVED, not READONLY
+		return redis, nil // no retry on READONLY is needed: a demoted cluster node replies MOVED
 	}
 	return conn.Retrying(redis, p.pool.RemoteTimeout), nil
 }

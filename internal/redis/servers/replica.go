@@ -22,29 +22,30 @@ import (
 // A replicaState is an open replica.
 // It is the tracking.Handler of the replica's connection, and the replica.Follower of its heartbeat writer.
 //
-// The watermark of its shard refers to the primary's acknowledgements. It comes from replication heartbeats if the
-// replica may be followed, and otherwise from offsets. A read goes to the replica only if the watermark satisfies it
-// beforehand. Later changes end the reader's token. All other reads, and all writes and loads, go to the primary.
+// The replica has its own shard in L1, whose watermark says which of the primary's writes the replica has applied and
+// pushed. The watermark comes from replication heartbeats with FollowReplicas, and otherwise from replication offsets.
+// A read goes to the replica only if the watermark is already recent enough for it. The push of a later write keeps the
+// reply out of L1. All other reads, and all writes and loads, go to the primary.
 type replicaState struct {
 	pool            *Pool
-	selector        *replicaSelector // the primary's
+	selector        *replicaSelector // manages the replicas of this replica's primary
 	server, primary *Server
-	tracker         *tracking.Tracker // set before the replica is a candidate
-	pinned          *conn.Pinned      // if it is read: keeps the data connections on the replica that pushes
+	tracker         *tracking.Tracker // set by connect, before the replica is used
+	pinned          *conn.Pinned      // keeps reads on the tracked replica; nil if it is not read
 	clock           replica.Clock
-	delivered       atomic.Pointer[tracking.Position] // up to which it has pushed; nil while unknown
-	since           atomic.Int64                      // the localcache.Instant since which it has skipped no push
-	slots           atomic.Pointer[topology.SlotSet]  // the primary's, if the heartbeats confirm them
-	stableSlots     topology.StableSlots              // asks the primary for them
-	logged          errs.Repeats                      // the writer's failures
+	delivered       atomic.Pointer[tracking.Position] // the offset up to which it has pushed; nil if unknown
+	since           atomic.Int64                      // a localcache.Instant: no push was missed since then
+	slots           atomic.Pointer[topology.SlotSet]  // the primary's slots; nil until a heartbeat confirms them
+	stableSlots     topology.StableSlots              // asks the primary for its slots
+	logged          errs.Repeats                      // suppresses repeated logs of failed heartbeat writes
 
 	mu             sync.Mutex // also held to change replicaSelector.followed to or from this replica
 	up             bool       // the connection is live, and the replica is wanted
-	stalePositions int        // how many of the next positions may be from before a flush
+	stalePositions int        // how many of the next reported offsets to ignore, because they may predate a flush
 }
 
-// positionsInTransit is how many positions a tracker may have received but not reported. Two await their confirmation,
-// and a third is in a reply that it has not handled yet.
+// positionsInTransit is how many replication offsets a tracker may have received but not yet reported. Two wait for
+// later heartbeats to confirm them, and a third may be in a reply that the tracker has not handled yet.
 const positionsInTransit = 3
 
 func (r *replicaState) isFollowed() bool { return r.selector.followed.Load() == r }
@@ -73,8 +74,9 @@ func (r *replicaState) Invalidate(key string) {
 	}
 }
 
-// onHeartbeat flushes after a promotion, because the primary may have been read while it was behind.
-// It also flushes if the primary's slots have changed.
+// onHeartbeat handles the push of a replication heartbeat. It flushes L1 if the heartbeat shows that the primary was
+// promoted, because that server may have been read while it was a lagging replica. It also flushes if the primary's
+// slots have changed.
 func (r *replicaState) onHeartbeat(key string) {
 	name, ours := strings.CutPrefix(key, replica.HeartbeatsOf(r.server.Node.Address))
 	heartbeat, valid := replica.ParseHeartbeat(name)
@@ -91,10 +93,11 @@ func (r *replicaState) onHeartbeat(key string) {
 	}
 }
 
-// Flush follows FLUSHALL or a full resynchronization, after which the replica may have another primary.
+// Flush implements tracking.Handler. Redis causes it with FLUSHALL or a full resynchronization, after which the replica
+// may have another primary.
 func (r *replicaState) Flush() { r.flush(FlushAll) }
 
-// flush drops everything that rests on the replica's earlier pushes.
+// flush drops the L1 entries and the watermark that depend on the replica's earlier pushes.
 func (r *replicaState) flush(why FlushReason) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -124,8 +127,9 @@ func (r *replicaState) suspend(why error) {
 	r.forgetProgress()
 }
 
-// forgetProgress also raises the floor, because this replica or the next may be further behind.
-// The caller holds the lock.
+// forgetProgress discards the replica's watermark, and stops L1 from serving its entries. It also keeps reads away from
+// any replica until that has caught up with the present. Otherwise a restarted or different replica could return older
+// values than this node has already read. The caller holds the lock.
 func (r *replicaState) forgetProgress() {
 	r.clock.Forget()
 	r.delivered.Store(nil)
@@ -133,7 +137,8 @@ func (r *replicaState) forgetProgress() {
 	r.selector.raiseMinWatermark(localcache.Now())
 }
 
-// Confirm advances the watermark only through replication heartbeats.
+// Confirm implements tracking.Handler. asOf says nothing about the replica's lag, so the watermark advances only to the
+// last replication heartbeat that arrived before asOf.
 func (r *replicaState) Confirm(asOf time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -160,7 +165,8 @@ func (r *replicaState) onPrimaryPosition() {
 	r.advanceByOffset()
 }
 
-// advanceByOffset compares the replica's position with the primary's. The caller holds the lock.
+// advanceByOffset advances the replica's watermark to the latest instant whose primary offset the replica has reached.
+// The caller holds the lock.
 func (r *replicaState) advanceByOffset() {
 	at := r.delivered.Load()
 	if at == nil || r.primary.MayFollowReplica() {
@@ -184,13 +190,14 @@ func (r *replicaState) advanceTo(asOf localcache.Instant) {
 	shard.Confirm(asOf)
 }
 
-// CheckReplica sees INFO with every round trip, before the reply confirms anything. An error closes the connection.
+// CheckReplica receives the replica's INFO with every heartbeat, before the watermark advances. It returns an error if
+// the replica's data may differ from the primary's, which drops the tracking connection.
 func (r *replicaState) CheckReplica(info string) error {
 	return r.selector.checks.Check(r.server.Node.Address, reply.Info(info))
 }
 
-// fence returns once the watermark is since or later. The primary must have been fenced.
-// The error wraps ErrBehind, or is the cause of ctx.
+// fence returns once the replica's watermark is since or later. The caller must have fenced the primary first. The
+// error wraps ErrBehind, or is the cause of ctx.
 func (r *replicaState) fence(ctx context.Context, since localcache.Instant) error {
 	const maxFences = 2 // one is usually enough
 	for fences := 0; !r.server.Shard.Live() || r.server.Shard.AsOf() < since; fences++ {
@@ -209,12 +216,14 @@ func (r *replicaState) fence(ctx context.Context, since localcache.Instant) erro
 	return nil
 }
 
-// keepsUp reports whether a watermark is so recent that reads within the bound need not ask the primary.
+// keepsUp reports whether a replica's watermark is less than three quarters of MaxStaleness old, so that reads can be
+// served from L1 without asking the primary.
 func (r *replicaState) keepsUp(asOf localcache.Instant) bool {
 	return localcache.Now().Sub(asOf) < r.pool.MaxStaleness*3/4
 }
 
-// usable reports whether the replica has a watermark. One that may be followed must also keep up.
+// usable reports whether the replica has a watermark. With FollowReplicas, the watermark must also be recent: see
+// keepsUp.
 func (r *replicaState) usable() bool {
 	return r.server.Shard.Live() && (!r.primary.MayFollowReplica() || r.keepsUp(r.server.Shard.AsOf()))
 }
@@ -230,7 +239,8 @@ func (r *replicaState) Connected() bool {
 func (r *replicaState) HeartbeatRefused(ctx context.Context, err error) {
 	const message = "nearcache: replication heartbeats cannot be written, so no replica can be followed; " +
 		"the user needs +eval, +info and ~" + replica.KeyPrefix + "*"
-	aboutToMove := !r.primary.Shard.Live() && errors.Is(err, conn.ErrNoRunID) // the primary's data connections
+	// While the primary's shard is down, its data connections may be about to move, so a missing run ID is no error.
+	aboutToMove := !r.primary.Shard.Live() && errors.Is(err, conn.ErrNoRunID)
 	if !aboutToMove {
 		r.pool.warnOnce(ctx, &r.logged, message, r.primary.Node.Address, err)
 	}

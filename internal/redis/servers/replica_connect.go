@@ -8,8 +8,8 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// connect opens the replica's tracking connection. A replica that is read also gets a client, and a replica that may be
-// followed gets a writer of replication heartbeats.
+// connect opens the replica's tracking connection. With ReadNodeSelector, it also creates the client for reads. With
+// FollowReplicas, it starts the writer of replication heartbeats.
 func (r *replicaState) connect(ctx context.Context) (err error) {
 	s, primary, p := r.server, r.primary, r.pool
 	options := s.Tracking.options(p.serverOption(s.Node.Address), r)
@@ -44,7 +44,7 @@ func (r *replicaState) connect(ctx context.Context) (err error) {
 	return nil
 }
 
-// verify tests that the replica answers on a data connection, and pushes a write to the primary.
+// verify tests that the replica answers on a data connection, and that it pushes a key that is written at the primary.
 func (r *replicaState) verify(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, r.pool.dialTimeout()+r.pool.RemoteTimeout)
 	defer cancel()

@@ -18,19 +18,19 @@ import (
 type replicaSelector struct {
 	pool    *Pool
 	primary *Server
-	nodes   atomic.Pointer[[]tracking.Node] // of the topology; one goroutine at a time sets them
+	nodes   atomic.Pointer[[]tracking.Node] // the primary's replicas; one goroutine at a time sets them
 	changed background.Signal               // the nodes have changed
 	checks  replica.Checks
 
-	// With ReadNodeSelector.
+	// These fields are for reading from a replica (ReadNodeSelector).
 	reading      atomic.Pointer[replicaState]
 	positions    replica.Positions
 	minWatermark replica.MinWatermark // keeps a new replica from being further behind than an earlier one
 
-	// With FollowReplicas.
-	candidate   atomic.Pointer[replicaState] // is followed as soon as it keeps up
-	followed    atomic.Pointer[replicaState] // nil while the primary pushes
-	needPrimary atomic.Bool                  // the next source must be the primary
+	// These fields are for getting invalidations from a replica (FollowReplicas).
+	candidate   atomic.Pointer[replicaState] // the replica to follow as soon as it keeps up
+	followed    atomic.Pointer[replicaState] // the replica that delivers invalidations, or nil
+	needPrimary atomic.Bool                  // track the primary before any replica takes over
 	moved       background.Signal            // wakes fallbackLoop
 }
 
@@ -63,7 +63,8 @@ func (rs *replicaSelector) onPrimaryPosition(asOf time.Time, at tracking.Positio
 	}
 }
 
-// nominate makes a replica, or nil, the candidate.
+// nominate chooses the replica to follow as soon as it keeps up, or none for nil. It first gives the replica the
+// current prefixes.
 func (rs *replicaSelector) nominate(r *replicaState) {
 	rs.pool.withStablePrefixes(func() {
 		if r != nil {
@@ -88,8 +89,8 @@ func (rs *replicaSelector) retrack() {
 	}
 }
 
-// open connects to a replica. A replica that is read must pass a probe. For a replica that is only followed, the
-// replication heartbeats are the proof.
+// open connects to a replica. A replica that serves reads must pass a probe of its pushes. A replica that is only
+// followed needs none, because the replication heartbeats show that its pushes arrive.
 func (rs *replicaSelector) open(ctx context.Context, node tracking.Node) (*replicaState, error) {
 	p := rs.pool
 	server := p.newServer(node, func(s *Server, config *send.Config) { s.Primary, config.Replica = rs.primary, true })
@@ -108,7 +109,8 @@ func (rs *replicaSelector) open(ctx context.Context, node tracking.Node) (*repli
 	return r, nil
 }
 
-// close suspends a replica before it closes the connections, so that no flush is missed. Requests in flight fail.
+// close stops all use of a replica, and then closes its connections. In the other order, L1 would rely on a replica
+// whose pushes can no longer arrive. Requests in flight fail.
 func (rs *replicaSelector) close(r *replicaState) {
 	if r == nil {
 		return

@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A replicaSource is a followed replica as its primary's source of invalidations.
+// A replicaSource is the InvalidationSource of a primary whose invalidations come from a replica (FollowReplicas).
 type replicaSource struct{ replica *replicaState }
 
 func (s replicaSource) Doubt(epoch uint64, evidence error) { s.replica.tracker.Doubt(epoch, evidence) }
@@ -19,7 +19,8 @@ func (s replicaSource) Doubt(epoch uint64, evidence error) { s.replica.tracker.D
 // Close does nothing, because selectLoop closes the replica.
 func (s replicaSource) Close(context.Context) error { return nil }
 
-// Status is that of the replica's connection, since it last skipped a push.
+// Status returns the status of the replica's tracking connection, but with the primary's watermark. Since also restarts
+// when the replica may have skipped pushes, as in a resynchronization.
 func (s replicaSource) Status() tracking.Status {
 	r := s.replica
 	status := r.tracker.Status()
@@ -32,12 +33,13 @@ func (s replicaSource) Status() tracking.Status {
 	return status
 }
 
-// Fence waits for a heartbeat that was written after the call. If none comes in time, it flushes the shard instead.
+// Fence waits for a replication heartbeat that was written after the call. If none comes in time, it flushes the
+// primary's entries from L1, which gives the same guarantee.
 func (s replicaSource) Fence(ctx context.Context) error {
 	r, called := s.replica, localcache.Now()
 	limited, cancel := background.WithTimeout(ctx, max(r.pool.RemoteTimeout, 2*replica.LeaseTTL))
 	defer cancel()
-	for r.primary.Shard.AsOf() <= called { // see replica.NextTick
+	for r.primary.Shard.AsOf() <= called { // an equal watermark may be from earlier in the same clock tick
 		err := r.tracker.Fence(limited)
 		switch {
 		case ctx.Err() != nil:
@@ -55,7 +57,8 @@ func (s replicaSource) Fence(ctx context.Context) error {
 	return nil
 }
 
-// fenceByFlush first checks that the server is still a primary. Only then do later reads see every earlier write.
+// fenceByFlush completes a fence by flushing the primary's entries from L1. It first checks that the server is still a
+// primary, because only then do later fetches see every earlier write.
 func (r *replicaState) fenceByFlush(ctx context.Context, called localcache.Instant) error {
 	primary := r.primary
 	ctx, cancel := background.WithTimeout(ctx, r.pool.RemoteTimeout)

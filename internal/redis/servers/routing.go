@@ -22,7 +22,7 @@ type routing struct {
 
 func routeAllTo(s *Server) *routing { return &routing{only: s, servers: []*Server{s}} }
 
-// unownedRouting returns a routing in which the stand-in has all keys.
+// unownedRouting returns a routing that maps all keys to unowned, the placeholder for an unknown owner.
 func unownedRouting(unowned *Server, cluster bool) *routing {
 	if !cluster {
 		return &routing{only: unowned}
@@ -62,8 +62,11 @@ func (r *routing) losers(next *routing) map[*Server]bool {
 	return lost
 }
 
-// publish replaces the routing, and then flushes each server that has lost a slot. In this order, a reader who takes a
-// token after the flush finds the new routing in ShardFor.
+// publish replaces the routing, and then flushes each server that has lost a slot. In the other order:
+//
+//  1. The old owner's entries are flushed.
+//  2. A fetch begins, reads k from the old owner, and still finds the old routing in ShardFor.
+//  3. L1 caches k under a server that no longer pushes its changes.
 func (p *Pool) publish(next *routing) {
 	before := p.routing.Swap(next)
 	for s := range before.losers(next) {
@@ -82,7 +85,7 @@ func (p *Pool) firstSlotOf(s *Server) uint16 {
 	return uint16(max(0, slices.Index(slots[:], s)))
 }
 
-// Of returns the owner of the key prefix+key. The two parts spare a concatenation.
+// Of returns the primary that owns the key prefix+key. The key comes in two parts to save the caller a concatenation.
 func (p *Pool) Of(prefix, key string) *Server {
 	r := p.routing.Load()
 	if r.slots == nil {
@@ -96,8 +99,9 @@ func (p *Pool) Owners(keys []string) []*Server {
 	return lists.Map(keys, func(key string) *Server { return p.Of("", key) })
 }
 
-// ReaderOf returns the server for a read that must see every write acknowledged before notBefore.
-// A replica still answers for slots that its primary has lost, so the primary must claim the key.
+// ReaderOf returns the server for a read that must see every write acknowledged before notBefore: a replica if one is
+// recent enough, and otherwise the primary. A replica still answers for slots that its primary has lost, so it is used
+// only if the primary is known to own the key.
 func (p *Pool) ReaderOf(prefix, key string, notBefore localcache.Instant) *Server {
 	owner := p.Of(prefix, key)
 	r := owner.Replica()
@@ -111,7 +115,8 @@ func (p *Pool) ReaderOf(prefix, key string, notBefore localcache.Instant) *Serve
 	return r
 }
 
-// RaiseMinWatermark keeps the reads of a key away from replicas until these have caught up with the present.
+// RaiseMinWatermark keeps the reads of a key away from replicas until they have caught up with the present. Call it
+// after reading or writing the key at its primary, so that a later read cannot go back in time.
 func (p *Pool) RaiseMinWatermark(key string) { p.minWatermarks.Raise(key) }
 
 // RaiseAllMinWatermarks is RaiseMinWatermark for every key.
@@ -128,7 +133,8 @@ func (p *Pool) Every() ([]*Server, error) {
 	return nil, errors.New("nearcache: no server of Redis has been reached yet")
 }
 
-// Uncovered returns the stand-in for missing owners if some key has no open owner. Otherwise it returns nil.
+// Uncovered returns nil if every key has an open primary. Otherwise it returns the placeholder Server that gets the
+// other keys, whose Status says why.
 func (p *Pool) Uncovered() *Server {
 	if r := p.routing.Load(); r.only == p.unowned || r.slots != nil && slices.Contains(r.slots[:], p.unowned) {
 		return p.unowned
@@ -136,7 +142,7 @@ func (p *Pool) Uncovered() *Server {
 	return nil
 }
 
-// Routes reports whether some key has an open owner.
+// Routes reports whether at least one key has an open primary.
 func (p *Pool) Routes() bool {
 	r := p.routing.Load()
 	if r.slots == nil {

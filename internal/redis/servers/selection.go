@@ -17,20 +17,21 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// reselectInterval is how long the choice of the primary stands, and how long a failed replica is skipped.
+// reselectInterval is how long a failed replica is skipped, and how long the node stays with the primary before it
+// looks for a replica again.
 const reselectInterval = 10 * time.Second
 
 // A selection is the state of selectLoop.
 type selection struct {
 	*replicaSelector
-	current, previous *replicaState           // previous stays followed until current is
-	lastUsable        time.Time               // of current
-	unusable          int                     // replicas in a row
-	failed            []string                // the addresses to skip
-	failedUntil       time.Time               // afterwards, a usable replica clears failed
-	restUntil         time.Time               // no replica is chosen before
-	zones             map[string]string       // by address
-	logged            map[string]errs.Repeats // by address
+	current, previous *replicaState           // previous stays open and followed until current takes over
+	lastUsable        time.Time               // when current was last usable
+	unusable          int                     // how many replicas in a row were unusable
+	failed            []string                // the addresses of failed replicas, to skip
+	failedUntil       time.Time               // after this time, failed is cleared once a replica is usable
+	restUntil         time.Time               // no replica is chosen before this time
+	zones             map[string]string       // availability zones, by address
+	logged            map[string]errs.Repeats // suppresses repeated errors in the log, by address
 }
 
 // selectLoop keeps the chosen replica open while it is in the topology and usable.
@@ -75,8 +76,8 @@ func (s *selection) closeAll() {
 	s.close(s.current)
 }
 
-// review closes replicas that are no longer wanted.
-// One that is only followed may be missing from the topology after a failover, and stays while it is usable.
+// review closes replicas that have left the topology or stay unusable. A replica that is only followed, and not read,
+// stays while it is usable, because the topology may omit it for a while after a failover.
 func (s *selection) review(nodes []tracking.Node) {
 	p, follows := s.pool, s.primary.MayFollowReplica()
 	grace := p.RemoteTimeout + 4*p.Heartbeat
@@ -94,15 +95,15 @@ func (s *selection) review(nodes []tracking.Node) {
 	case s.current.usable():
 		s.lastUsable, s.unusable = time.Now(), 0
 		if s.lastUsable.After(s.failedUntil) {
-			s.failed = nil // one of them may be the preferred one
+			s.failed = nil // a skipped replica may be the preferred one, so try them again
 		}
-	case time.Since(s.lastUsable) <= grace: // it may still catch up
+	case time.Since(s.lastUsable) <= grace: // the replica may still catch up
 	case len(nodes) > 1:
 		s.skip(s.current.server.Node)
 		s.closeCurrent()
 		s.unusable++
 		if follows && s.unusable >= len(nodes) {
-			s.restUntil = time.Now().Add(reselectInterval) // otherwise the fleet would cycle through the replicas
+			s.restUntil = time.Now().Add(reselectInterval) // all replicas lag, so stop cycling through them
 			s.unusable = 0
 		}
 	default:
@@ -128,14 +129,16 @@ func (s *selection) closeCurrent() {
 	s.nominate(s.current)
 }
 
-// prefersOther reports whether another replica ranks higher for this node. A ReadNodeSelector is asked only once.
+// prefersOther reports whether this node should move to another replica that ranks higher: see preferred. It is false
+// with a ReadNodeSelector, whose choice stands while the replica works.
 func (s *selection) prefersOther(nodes []tracking.Node) bool {
 	nodes = s.withoutFailed(nodes)
 	onlyFollows := s.primary.MayFollowReplica() && !s.pool.readsReplicas()
 	return onlyFollows && len(nodes) > 0 && s.preferred(nodes) != s.current.server.Node
 }
 
-// preferred spreads nodes over replicas by rendezvous hashing. A new replica gets its share, and no other node moves.
+// preferred returns the replica that this node should follow. Rendezvous hashing spreads the fleet over the replicas: a
+// new replica gets its share of the nodes, and no other node moves.
 func (s *selection) preferred(nodes []tracking.Node) (best tracking.Node) {
 	var highest uint64
 	for _, node := range nodes {
@@ -186,7 +189,8 @@ func (s *selection) choose(ctx context.Context, nodes []tracking.Node) (node tra
 	return s.preferred(nodes), true
 }
 
-// askUser is choose with a ReadNodeSelector.
+// askUser lets the user's ReadNodeSelector choose among the primary and its replicas. ok is false if it chooses the
+// primary.
 func (s *selection) askUser(ctx context.Context, nodes []tracking.Node) (node tracking.Node, ok bool) {
 	p := s.pool
 	candidates := append([]tracking.Node{s.primary.Node}, nodes...)
@@ -208,7 +212,7 @@ func (s *selection) askUser(ctx context.Context, nodes []tracking.Node) (node tr
 	return candidates[chosen], true
 }
 
-// zoneOf returns a server's availability zone, or "". It asks each server until that has answered once.
+// zoneOf returns a server's availability zone from INFO, or "". It caches the answer of each server.
 func (s *selection) zoneOf(ctx context.Context, address string) string {
 	if zone, known := s.zones[address]; known {
 		return zone

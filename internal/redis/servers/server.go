@@ -16,9 +16,10 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A Server is where replies come from: a primary, or a replica that is read. A client without Redis has one server.
+// A Server is one Redis server that this node uses: a primary or a replica. A client without Redis has one Server
+// without connections.
 type Server struct {
-	Node     tracking.Node // without an ID outside a cluster
+	Node     tracking.Node // the address, and in a cluster the node ID
 	Shard    *localcache.Shard
 	Send     *send.Client
 	Tracking Tracking
@@ -32,7 +33,7 @@ type Server struct {
 	canary     canary
 	placement  placementCheck
 	loops      background.Group
-	lateFence  atomic.Int64 // when the last fence began that a read gave up on: see FenceBriefly
+	lateFence  atomic.Int64 // the start of the last fence that a read stopped waiting for
 	lossCount  atomic.Pointer[LossCount]
 	warnTooFar sync.Once
 	warnNoInfo sync.Once
@@ -46,7 +47,7 @@ func (p *Pool) newServer(node tracking.Node, configure func(*Server, *send.Confi
 		Settings: p.Settings, Address: node.Address, Unreachable: s.Unreachable, Silent: s.silent,
 		CacheOf: p.CacheOf, AbsentKey: p.AbsentKey, Router: p,
 		LongestWrite: 2 * p.Redis.ConnWriteTimeout,  // about as long as rueidis takes to give up a shared connection
-		SharedOnly:   p.Redis.BlockingPoolSize != 0, // the user's blocking commands may use up a bounded pool
+		SharedOnly:   p.Redis.BlockingPoolSize != 0, // the user's blocking commands may exhaust a limited pool
 	}
 	configure(s, &config)
 	s.Send = send.New(config)
@@ -64,8 +65,8 @@ func (s *Server) initParts() {
 	}
 }
 
-// newPrimary makes a server that is not open yet. Its address is fixed if a cluster or sentinels have named it.
-// Otherwise it is a name that may move.
+// newPrimary creates the Server for a primary, without connecting. fixed means that a cluster or sentinels have named
+// the address, so it belongs to one server. Otherwise the address may lead to another server after a failover.
 func (p *Pool) newPrimary(node tracking.Node, fixed bool) *Server {
 	return p.newServer(node, func(s *Server, config *send.Config) {
 		s.pinned, s.invalid = conn.New(conn.Options{
@@ -81,10 +82,11 @@ func (p *Pool) newPrimary(node tracking.Node, fixed bool) *Server {
 	})
 }
 
-// verifyAddress returns an error if another deployment has got the address of a cluster node that is in use.
+// verifyAddress returns an error if the address of an open cluster node now leads to a server of another cluster, as
+// when a pod's IP address is reused.
 func (s *Server) verifyAddress(ctx context.Context) error {
 	isOpen := s.Tracking.source() != nil || s.Degraded()
-	if !s.inCluster() || !isOpen { // opening verifies the node's ID
+	if !s.inCluster() || !isOpen { // the first tracking connection checks the node ID itself
 		return nil
 	}
 	return s.pool.primaries.checkMember(ctx, s.Node.Address)
@@ -92,7 +94,7 @@ func (s *Server) verifyAddress(ctx context.Context) error {
 
 func (s *Server) inCluster() bool { return s.Node.ID != "" }
 
-// open makes a data connection and the source of invalidations. A failure leaves only the shard.
+// open opens a data connection and the source of invalidations. After a failure, it may be called again.
 func (s *Server) open(ctx context.Context) error {
 	if s.invalid != nil {
 		return fmt.Errorf("nearcache: Options.Redis: %w", s.invalid)
@@ -100,7 +102,8 @@ func (s *Server) open(ctx context.Context) error {
 	return s.pool.protocol.open(ctx, s)
 }
 
-// start starts the background work of an open primary. That work may need the other servers.
+// start starts the background loops of an open primary. It is separate from open, because the loops may need the other
+// servers.
 func (s *Server) start() {
 	s.loops.Start(s.reconnectLoop)
 	if s.pool.Canary > 0 {
@@ -117,14 +120,15 @@ func (s *Server) start() {
 	}
 }
 
-// suspend stops L1 from serving anything of the server and its replicas.
-// A replica that opens later finds the pool closed, or the server without keys.
+// suspend stops L1 from serving the entries of the server and its replicas. A replica that opens later does no harm,
+// because the pool is then closed, or no key is routed to this server.
 func (s *Server) suspend() {
 	s.Shard.Suspend()
 	s.replicas.suspend()
 }
 
-// close suspends first, so that nothing is stored after its protection has ended.
+// close stops L1 from using the server, and then closes the connections. In the other order, L1 could cache a reply
+// that no invalidation would reach.
 func (s *Server) close(ctx context.Context) error {
 	s.suspend()
 	err := errors.Join(s.loops.Stop(ctx), s.Tracking.close(ctx))
@@ -145,7 +149,8 @@ func (s *Server) RunID() string {
 // Peer returns the peer address of the latest tracking connection to the server, or "".
 func (s *Server) Peer() string { return s.Tracking.lastPeer() }
 
-// A Process tells a server from one that has taken its place, for example after an upgrade.
+// A Process identifies a server's process. It changes when the server is restarted or replaced, for example in an
+// upgrade.
 type Process struct {
 	runID      string
 	connection tracking.Server // only without a run ID
@@ -162,11 +167,11 @@ func (s *Server) Process() Process {
 // AvoidsRole reports whether the server has refused ROLE, or may drop other replies because of it.
 func (s *Server) AvoidsRole() bool { return s.pinned != nil && s.pinned.AvoidsRole() }
 
-// ShardFor returns the shard under which L1 may keep a reply about a key, or nil.
-// direct is send.Value.Direct.
+// ShardFor returns the shard of L1 in which a reply of this server about a key may be cached, or nil if the reply must
+// not be cached. direct is false for a reply that came after a redirection: see send.Value.
 //
-// The server must still own the key.
-// After a move, an older token has ended with its epoch, and a newer one is refused here: see Pool.publish.
+// The server must still own the key, or it would not push the key's next change. When a slot moves, the flush stops the
+// fetches that began earlier, and this check stops the later ones: see Pool.publish.
 func (s *Server) ShardFor(key string, direct bool) *localcache.Shard {
 	owner := s.pool.Of("", key)
 	answersForKey := owner == s || owner.Replica() == s
@@ -176,13 +181,14 @@ func (s *Server) ShardFor(key string, direct bool) *localcache.Shard {
 	return s.Shard
 }
 
-// claims reports whether L1 may keep a primary's reply about the key prefix+key.
+// claims reports whether L1 may cache a primary's reply about the key prefix+key. In a cluster with tracking, a
+// heartbeat must have confirmed that the primary owns the key's slot.
 func (s *Server) claims(prefix, key string) bool {
 	return !s.inCluster() || s.pool.protocol.claims(s, prefix, key)
 }
 
-// slots returns the stable slots that the server's source of invalidations has reported, or nil.
-// A slot is stable if the server owns it, and it is not known to migrate.
+// slots returns the slots that the server owns and that are not known to be migrating, as its source of invalidations
+// has last reported them. It returns nil while they are unknown.
 func (s *Server) slots() *topology.SlotSet {
 	if r := s.replicas.followed.Load(); r != nil {
 		return r.slots.Load()
@@ -198,7 +204,8 @@ func (s *Server) Replica() *Server {
 	return nil
 }
 
-// MayFollowReplica reports whether a replica should push in place of this server.
+// MayFollowReplica reports whether this server is a primary whose invalidations should come from a replica
+// (FollowReplicas).
 func (s *Server) MayFollowReplica() bool { return s.pool.FollowReplicas && s.pinned != nil }
 
 // FollowedReplica returns the address of the replica that pushes in place of this server, or "".
@@ -209,7 +216,7 @@ func (s *Server) FollowedReplica() string {
 	return ""
 }
 
-// ReplicaRejection says why the last replica was rejected as differing from this server, or returns "".
+// ReplicaRejection returns why the last replica was rejected, because its data may differ from this server's, or "".
 func (s *Server) ReplicaRejection() string {
 	if err := s.replicas.checks.Last(); err != nil && len(s.replicas.known()) > 0 {
 		return err.Error()
@@ -217,5 +224,5 @@ func (s *Server) ReplicaRejection() string {
 	return ""
 }
 
-// CanaryLag returns the canary's latest measurement, or 0.
+// CanaryLag returns how long the push of the canary's last write took to arrive, or 0.
 func (s *Server) CanaryLag() time.Duration { return time.Duration(s.canary.lag.Load()) }

@@ -23,9 +23,9 @@ import (
 // stallRetryDelay is the delay before a step of Open is repeated.
 const stallRetryDelay = 50 * time.Millisecond
 
-// outlastStall repeats a step of Open that has timed out or missed a heartbeat, until Dialer.Timeout has passed.
-// A command has a shorter timeout than a dial, so a stall would otherwise fail Open only because it began after the
-// handshake.
+// outlastStall repeats a step of Open that has timed out or missed a heartbeat, until Dialer.Timeout has passed. A
+// command has a shorter timeout than a dial. Without the repetition, a brief stall of Redis would fail Open if it began
+// after the handshake, but not if it began before.
 func (c *Config) outlastStall(ctx context.Context, step func() error) error {
 	timeout := c.dialTimeout()
 	if c.usesSentinels() {
@@ -55,7 +55,7 @@ func (s *Server) reach(ctx context.Context) error {
 	return s.pool.outlastStall(ctx, func() error { return s.pinned.Reach(ctx) })
 }
 
-// verify tests that the source of an open server works.
+// verify tests that an open server's invalidations arrive.
 func (s *Server) verify(ctx context.Context) error { return s.pool.protocol.verify(ctx, s) }
 
 // connect finds, opens and verifies the primaries, and then follows the topology in the background.
@@ -74,7 +74,9 @@ func (p *primaries) connect(ctx context.Context) error {
 		return err
 	}
 
-	p.route() // without a view: it publishes the servers, which spares the redirector's dials their checks
+	// Publish the servers before any key is routed to them. The redirector's dials then find them tracked, and skip the
+	// check that they belong to the cluster.
+	p.route()
 	var redirector rueidis.Client
 	err = pool.outlastStall(ctx, func() (err error) {
 		redirector, err = p.newRedirector()
@@ -98,8 +100,8 @@ func (p *primaries) connect(ctx context.Context) error {
 	return nil
 }
 
-// openFirst opens the primaries of the first view. It fails if one refuses tracking, or none is reachable.
-// run retries an unreachable primary.
+// openFirst opens the primaries that Open has discovered. It fails if one refuses tracking, or if none is reachable.
+// Otherwise run later retries the unreachable primaries.
 func (p *primaries) openFirst(ctx context.Context, nodes []tracking.Node) error {
 	all := lists.Map(nodes, p.add)
 	results := p.openAll(ctx, all)
@@ -118,8 +120,8 @@ func (p *primaries) openFirst(ctx context.Context, nodes []tracking.Node) error 
 	return nil
 }
 
-// openAll opens servers side by side, and returns their errors.
-// With PromptStart, the others get RemoteTimeout after the first.
+// openAll opens servers in parallel, and returns their errors. With PromptStart, it waits at most RemoteTimeout after
+// the first server has opened.
 func (p *primaries) openAll(ctx context.Context, all []*Server) []error {
 	opening, stop := background.WithCancelCause(ctx)
 	defer stop(nil)

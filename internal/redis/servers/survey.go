@@ -15,8 +15,8 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A Survey says where the keys are, according to the servers themselves.
-// The routing may be older, and lacks a primary that imports its first slot.
+// A Survey says which primaries hold the keys of each slot, according to the servers themselves. Deleting a prefix
+// needs that, because the routing may be outdated, and lacks a primary that is importing its first slot.
 type Survey struct {
 	topology.Layout
 	Servers []*Server // one for each of Layout.Holders
@@ -24,14 +24,14 @@ type Survey struct {
 
 	pool    *Pool
 	asked   []*Server
-	visited []*Server // those of asked that are not in the routing
+	visited []*Server // the asked servers that are not in the routing; Close closes them
 	reports map[*Server]*topology.Report
 }
 
 var errNoHolder = errors.New("nearcache: no known primary owns slots")
 
-// Survey asks every primary that may hold keys. unused is a key prefix that the user may delete, and that no key has.
-// The survey has a holder or an error. The caller must close it.
+// Survey asks every primary that may hold keys for its slots. unused is a prefix for test keys: the user may delete
+// keys under it, and none exists. The result has at least one holder, or else an error. The caller must close it.
 func (p *Pool) Survey(ctx context.Context, unused string) *Survey {
 	next, err := p.Every()
 	v := &Survey{Err: err, pool: p, reports: make(map[*Server]*topology.Report)}
@@ -63,7 +63,7 @@ func (v *Survey) ask(ctx context.Context, some []*Server, unused string) {
 	v.Err = errs.Join(v.Err, err)
 }
 
-// find returns the server that was asked as a node, or nil.
+// find returns the Server through which a cluster node was asked, or nil if the node was not asked.
 func (v *Survey) find(node tracking.Node) *Server {
 	for _, s := range v.asked {
 		if node.ID != "" && s.Node.ID == node.ID || node.ID == "" && s.Node.Address == node.Address {
@@ -73,7 +73,7 @@ func (v *Survey) find(node tracking.Node) *Server {
 	return nil
 }
 
-// unclaimed returns the slots that have an owner in some report, but none that has answered.
+// unclaimed returns the slots that some report assigns to a node, but that no answering node claims as its own.
 func (v *Survey) unclaimed() *topology.SlotSet {
 	var assigned, claimed topology.SlotSet
 	for _, report := range v.reports {
@@ -85,7 +85,8 @@ func (v *Survey) unclaimed() *topology.SlotSet {
 	return assigned.Without(&claimed)
 }
 
-// visitOthers returns servers for the targets of migrations and the owners of unclaimed slots that were not asked yet.
+// visitOthers returns temporary Servers for the nodes that must be asked too: the targets of migrations, and the owners
+// of unclaimed slots.
 func (v *Survey) visitOthers() (added []*Server) {
 	visit := func(node tracking.Node) {
 		known := v.find(node) != nil || slices.ContainsFunc(added, func(s *Server) bool { return s.Node == node })
@@ -108,7 +109,7 @@ func (v *Survey) visitOthers() (added []*Server) {
 	return added
 }
 
-// summarize turns the reports into the layout.
+// summarize fills in the survey's Layout and Servers from the servers' reports.
 func (v *Survey) summarize() {
 	v.Unknown = *v.unclaimed()
 	for _, report := range v.reports {
@@ -163,7 +164,7 @@ func (s *Server) report(ctx context.Context, unused string) (report *topology.Re
 		return nil, err
 	}
 	report.Process = s.RunID()
-	if report.Process == "" { // valid only in this process, and until the next reconnect
+	if report.Process == "" { // no run ID: invent an ID that lasts until this node reconnects or exits
 		report.Process = fmt.Sprint(processID, " ", s.Node.Address, " ", s.Status().Reconnects)
 	}
 	return report, nil

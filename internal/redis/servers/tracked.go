@@ -12,8 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// tracked is the protocol in which each primary has a tracking connection.
-// That connection also shows whether the server answers, is a primary, and owns its slots.
+// tracked is the default protocol, in which each primary has a tracking connection in BCAST mode. That connection also
+// shows whether the server answers, is a primary, and owns its slots.
 type tracked struct{}
 
 func (tracked) String() string           { return "the tracking connection" }
@@ -49,7 +49,8 @@ func (tracked) connect(ctx context.Context, p *Pool) error {
 	return fmt.Errorf("%w; %s", err, alternatives)
 }
 
-// connectTracked lets the tracking connection tell a cluster from a single server.
+// connectTracked opens the primaries. Without Sentinel, it first treats the first address as a single server, and
+// switches to cluster discovery if the tracking connection finds a cluster node.
 func (p *Pool) connectTracked(ctx context.Context) error {
 	if p.usesSentinels() {
 		return p.discover().connect(ctx)
@@ -60,7 +61,8 @@ func (p *Pool) connectTracked(ctx context.Context) error {
 	p.routing.Store(routeAllTo(s))
 	first := ctx
 	if p.PromptStart && len(addresses) > 1 {
-		// They must be a cluster, so this attempt only improves the error if they are not.
+		// Several addresses must be a cluster, so keep this attempt short. It only gives a better error if they are
+		// not.
 		var cancel context.CancelFunc
 		first, cancel = context.WithTimeout(ctx, p.RemoteTimeout/4)
 		defer cancel()
@@ -94,7 +96,7 @@ func (p *Pool) connectTracked(ctx context.Context) error {
 	return nil
 }
 
-// open makes both connections side by side. A degraded server opens without tracking.
+// open opens the tracking connection and a data connection in parallel. A degraded server opens without tracking.
 func (tracked) open(ctx context.Context, s *Server) error {
 	dialing, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -122,8 +124,8 @@ func (tracked) verify(ctx context.Context, s *Server) error { return s.Tracking.
 func (tracked) check(context.Context, *Server)              {}
 func (tracked) moved(*Server)                               {}
 
-// unreachable reports whether the tracking connection is lost.
-// For a degraded server, the last attempt to track must have got no reply.
+// unreachable reports whether the tracking connection is down. A degraded server has none, so it is unreachable if the
+// last attempt to track failed for another reason than a refusal.
 func (tracked) unreachable(s *Server) bool {
 	if !s.Degraded() {
 		return !s.Shard.Live()
@@ -132,8 +134,8 @@ func (tracked) unreachable(s *Server) bool {
 	return !status.Live && status.LastError != nil && !errors.Is(status.LastError, tracking.ErrNoTracking)
 }
 
-// claims requires that the server has claimed the slot on its tracking connection, because only then is the loss of the
-// slot reported.
+// claims reports whether a heartbeat has confirmed that the server owns the key's slot. Otherwise the slot could arrive
+// and leave between two heartbeats, and nothing would flush its entries.
 func (tracked) claims(s *Server, prefix, key string) bool {
 	slots := s.slots()
 	return s.Degraded() || slots != nil && slots.Has(tracking.Slot(prefix, key))

@@ -18,19 +18,20 @@ import (
 
 // An InvalidationSource reports which keys change: a tracker, a followed replica, or the bus.
 type InvalidationSource interface {
-	Fence(context.Context) error // always fails if the source cannot prove that nothing is in flight
+	Fence(context.Context) error // returns nil only once all earlier writes have been delivered
 	Status() tracking.Status
 	Close(context.Context) error
 }
 
-// A doubtable source can be dropped on outside evidence that it misses writes.
+// A doubtable source can be told to reconnect, when there is evidence that it misses writes, such as a lost canary
+// push.
 type doubtable interface {
 	InvalidationSource
 	Doubt(epoch uint64, evidence error)
 }
 
-// Tracking connects a server's shard to its source of invalidations. This file opens and closes the source, and
-// tracking_events.go handles what the source reports.
+// Tracking connects L1's shard for one server to that server's source of invalidations. This file opens and closes the
+// source, and tracking_events.go handles what the source reports.
 type Tracking struct {
 	pool     *Pool
 	server   *Server
@@ -38,23 +39,23 @@ type Tracking struct {
 	replicas *replicaSelector
 	canary   *canary
 
-	own         atomic.Pointer[InvalidationSource] // the server's own; a followed replica takes precedence
+	own         atomic.Pointer[InvalidationSource] // the server's tracker or the bus; a followed replica overrides it
 	opening     sync.Mutex                         // serializes reopen
-	slots       atomic.Pointer[topology.SlotSet]   // the stable ones, as last reported on the own connection
+	slots       atomic.Pointer[topology.SlotSet]   // owned and not migrating, as the own source last reported
 	probes      testWrites
-	switchUntil atomic.Int64              // see Switching
-	checked     atomic.Pointer[time.Time] // on a bus: when the last answered check was sent
+	switchUntil atomic.Int64              // the localcache.Instant until which Switching is true
+	checked     atomic.Pointer[time.Time] // with RequireBus: when the last answered PING was sent
 
 	mu      sync.Mutex
 	failure error     // why there is no source; on a bus, why the server does not answer
-	since   time.Time // of the failure
-	peer    string    // see Server.Peer
+	since   time.Time // when the failure began
+	peer    string    // the result of Server.Peer
 }
 
-// SetSource gives the server its own source.
+// SetSource sets the server's own source of invalidations: its tracker, or the bus.
 func (t *Tracking) SetSource(source InvalidationSource) { t.own.Store(&source) }
 
-// source returns the current source, or nil.
+// source returns the current source of invalidations: the followed replica, or else the server's own. It may be nil.
 func (t *Tracking) source() InvalidationSource {
 	if r := t.replicas.followed.Load(); r != nil {
 		return replicaSource{r}
@@ -62,7 +63,7 @@ func (t *Tracking) source() InvalidationSource {
 	return t.ownSource()
 }
 
-// ownSource returns the server's own source, or nil.
+// ownSource returns the server's own tracker or the bus, even while a replica is followed. It may be nil.
 func (t *Tracking) ownSource() InvalidationSource {
 	if own := t.own.Load(); own != nil {
 		return *own
@@ -78,11 +79,11 @@ func (t *Tracking) dropOwnSource(ctx context.Context) {
 	_ = own.Close(ctx)
 }
 
-// Status returns the state of the source, or why there is none.
+// Status returns the state of the server's source of invalidations, or why there is none.
 func (t *Tracking) Status() tracking.Status {
 	if source := t.source(); source != nil {
 		status := source.Status()
-		if t.server.MayFollowReplica() { // its connections belong to several trackers
+		if t.server.MayFollowReplica() { // count the reconnects across the primary's and the replicas' trackers
 			connection, _ := t.mode.connection()
 			status.Reconnects = max(connection, 1) - 1
 		}
@@ -92,7 +93,7 @@ func (t *Tracking) Status() tracking.Status {
 	return tracking.Status{Server: tracking.Server{Address: t.server.Node.Address}, Since: since, LastError: failure}
 }
 
-// fail records and returns why there is no source.
+// fail records why the server has no source of invalidations, and returns that error.
 func (t *Tracking) fail(err error) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -117,7 +118,7 @@ func (t *Tracking) replicaLeft(why error) {
 	t.setFailure(time.Now(), fmt.Errorf("%w: %w", tracking.ErrLinkDown, why))
 }
 
-// recordCheck takes the result of the periodic check of a server on a bus.
+// recordCheck records the result of the periodic PING with which a node with RequireBus checks the server.
 func (t *Tracking) recordCheck(sent time.Time, err error) {
 	since, earlier := t.unanswered()
 	if earlier == nil {
@@ -129,7 +130,7 @@ func (t *Tracking) recordCheck(sent time.Time, err error) {
 	t.setFailure(since, err)
 }
 
-// unanswered returns why and since when a server on a bus fails its checks or its dials.
+// unanswered returns why and since when the server fails its periodic PING or its dials, with RequireBus.
 func (t *Tracking) unanswered() (since time.Time, why error) {
 	since, why = t.lastFailure()
 	pinned := t.server.pinned
@@ -147,8 +148,8 @@ func (t *Tracking) lastAnswered() (sent time.Time, interval time.Duration) {
 	return t.Status().Answered, t.pool.Heartbeat
 }
 
-// Switching reports whether Pool.Retrack has closed a healthy connection, and the next one is still expected.
-// That is no outage.
+// Switching reports whether the tracking connection is down only because Pool.Retrack is reopening it with other
+// prefixes. That is not an outage.
 func (t *Tracking) Switching() bool { return int64(localcache.Now()) < t.switchUntil.Load() }
 
 // options returns the options that the connections to primaries and replicas share.
@@ -173,11 +174,11 @@ func (t *Tracking) open(ctx context.Context) error {
 		options.Topology = s.pool.watch.report
 	}
 	switch {
-	case s.Capabilities().RegistersKeys: // registrations end with their connection, so no epoch resumes
+	case s.Capabilities().RegistersKeys: // the server forgets a connection's keys when it closes, so never resume
 		options.Handler = keyHandler{t}
 	case s.pool.readsReplicas():
 		options.Position = s.replicas.onPrimaryPosition
-	case !s.MayFollowReplica(): // a fleet that follows replicas is too large to poll the primary's change counter
+	case !s.MayFollowReplica(): // resuming polls INFO at the primary, which FollowReplicas is meant to relieve
 		options.Resumed = t.Resumed
 	}
 	tracker, err := tracking.Open(ctx, options)
@@ -192,7 +193,7 @@ func (t *Tracking) open(ctx context.Context) error {
 	return nil
 }
 
-// reopen is open, unless there is a source.
+// reopen opens the tracking connection, unless the server already has a source of invalidations.
 func (t *Tracking) reopen(ctx context.Context) error {
 	t.opening.Lock()
 	defer t.opening.Unlock()
@@ -209,10 +210,11 @@ func (t *Tracking) close(ctx context.Context) error {
 	return nil
 }
 
-// doubt drops the source, because the server may no longer be the right one.
+// doubt drops the tracking connection, because it may lead to the wrong server, as after a failover. The node then
+// reconnects to the primary.
 func (t *Tracking) doubt(evidence error) {
 	if r := t.replicas.followed.Load(); r != nil {
-		t.replicas.requirePrimary() // also if the replica is lost meanwhile
+		t.replicas.requirePrimary() // even if the replica is lost before the next line
 		r.yieldToPrimary(evidence)
 	} else if tracker, ok := t.source().(*tracking.Tracker); ok {
 		if status := tracker.Status(); status.Live {

@@ -24,18 +24,22 @@ func (t *Tracking) onLive(asOf time.Time, unchanged bool) {
 		return
 	}
 	t.server.pinned.Live()
-	fenceFailedSince := t.server.LastFence() > localcache.At(asOf) // its pushes may be on their way
+	// A Fence that failed during the handshake prevents resuming, because the pushes that it waited for may still be on
+	// their way.
+	fenceFailedSince := t.server.LastFence() > localcache.At(asOf)
 	t.connected(asOf, unchanged && !fenceFailedSince)
 }
 
-// Subscribed is Live or Resumed for a bus, which says nothing about the server's role.
+// Subscribed reports that the bus has begun or resumed delivering invalidations. Unlike Live, it does not pin the data
+// connections, because a bus says nothing about the server's role.
 func (t *Tracking) Subscribed(asOf time.Time, resumed bool) {
 	if !t.pool.IsClosed() {
 		t.connected(asOf, resumed)
 	}
 }
 
-// connected lets L1 rely on a new source, unless the server is degraded.
+// connected lets L1 serve and cache the server's keys under a new source of invalidations, unless the server is
+// degraded.
 func (t *Tracking) connected(asOf time.Time, unchanged bool) {
 	s := t.server
 	s.markReachable()
@@ -55,10 +59,10 @@ func (t *Tracking) Invalidate(key string) {
 	}
 }
 
-// probePushed reports whether a push is that of the latest probe, which then ends.
+// probePushed reports whether a pushed key is that of the latest probe, and if so ends the probe's wait.
 func (t *Tracking) probePushed(key string) bool { return t.probes.pushed(key) }
 
-// Flush implements tracking.Handler. It also proves that pushes arrive.
+// Flush implements tracking.Handler. It also ends a running probe, because a flush proves that pushes arrive.
 func (t *Tracking) Flush() {
 	t.probes.end()
 	t.flush(FlushAll)
@@ -70,16 +74,17 @@ func (t *Tracking) Overflow() {
 	t.flush(FlushOverflow)
 }
 
-// Gap handles lost messages of a bus that stays live.
+// Gap flushes the server's entries from L1, after the bus has lost messages but stayed connected.
 func (t *Tracking) Gap() { t.flush(FlushGap) }
 
-// flush handles a gap: any key of the server may have changed without a push.
+// flush drops the server's entries from L1, because any of its keys may have changed without a push.
 func (t *Tracking) flush(why FlushReason) {
 	t.mode.countGap()
 	t.flushShards(why)
 }
 
-// flushShards empties the shards of the server and of its replica.
+// flushShards drops the entries of the server and of its replica from L1. Unlike flush, it does not count towards
+// Server.Gaps.
 func (t *Tracking) flushShards(why FlushReason) {
 	s := t.server
 	s.placement.recordFlush()
@@ -99,7 +104,7 @@ func (t *Tracking) Lost(err error) {
 	}
 }
 
-// disconnected stops L1 from relying on the source.
+// disconnected stops L1 from serving and caching the server's keys, after the source of invalidations was lost.
 func (t *Tracking) disconnected(err error) {
 	s, closed := t.server, t.pool.IsClosed()
 	if failedStep(err) != conn.StepPrefixes {
@@ -123,12 +128,13 @@ func (t *Tracking) Confirm(asOf time.Time) {
 	}
 }
 
-// WantsMigrations reports whether SlotsChanged needs the migrating slots. A follower always needs them, because its
-// slots must match those of the replication heartbeats.
+// WantsMigrations reports whether SlotsChanged needs the migrating slots: if L1 caches not-found results, or with
+// FollowReplicas. In the latter case, the slots must match those in the replication heartbeats, which exclude migrating
+// slots.
 func (t *Tracking) WantsMigrations() bool { return t.pool.keepsMissing.Load() || t.pool.FollowReplicas }
 
-// SlotsChanged flushes if a slot has left the server or has begun to migrate, because its keys may then change without
-// a push. A gained slot does no harm.
+// SlotsChanged flushes the server's entries from L1 if a slot has left the server or has begun to migrate, because its
+// keys may then change without a push. A gained slot needs no flush.
 func (t *Tracking) SlotsChanged(view tracking.Topology, migrating []int) {
 	var leaving topology.SlotSet
 	for _, slot := range migrating {
