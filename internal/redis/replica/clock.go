@@ -9,48 +9,56 @@ import (
 )
 
 const (
-	// driftShare allows two monotonic clocks to drift by 1 %. Clocks under correction drift by some hundredths of a percent.
+	// driftShare allows two monotonic clocks to drift by 1 %. Clocks under correction drift by some hundredths of a
+	// percent.
 	driftShare = 100
-	// syncTTL is when a worse synchronization replaces the best one. That ends one that a stopped clock has spoiled.
+	// syncTTL is the age at which a less precise clockSync replaces the best one. So a result that a stopped clock has
+	// spoiled does not last.
 	syncTTL = 2 * time.Second
-	// maxPushTimes suffices for a writer that receives its heartbeats some seconds late.
+	// maxPushTimes limits Clock.pushTimes. It suffices for a writer that receives its own heartbeats a few seconds
+	// late.
 	maxPushTimes = 100
 )
 
-// A clockSync says that this node's clock read local or later when the writer's read remote.
+// A clockSync relates this node's clock to that of the heartbeat writer: when the writer's clock read remote, this
+// node's clock read local or later. made is when the comparison was made.
 //
-// The replica pushes a heartbeat to all followers at one moment. The writer had its push at remote. This node had an earlier reply, to a command sent at local.
+// The replica pushes a heartbeat to all followers at one moment. The writer had received that push at remote. This node
+// had received a reply before the push, to a command that it sent at local.
 type clockSync struct{ local, remote, made localcache.Instant }
 
-// executed returns a local instant shortly before the primary executed a heartbeat.
+// executed returns an instant on this node's clock that is no later than the primary's execution of a heartbeat.
 func (s *clockSync) executed(h Heartbeat) localcache.Instant {
 	passed := h.sent.Sub(s.remote)
 	return s.local.Add(passed - passed.Abs()/driftShare)
 }
 
-// A Clock turns the heartbeats on one tracking connection into watermarks. The zero value is ready.
+// A Clock turns the replication heartbeats that a replica pushes into watermarks: instants up to which this node has
+// received the invalidations of all the primary's writes. The zero value is ready.
 type Clock struct {
 	mu        sync.Mutex
 	replica   string    // the run ID of the connection's server, or ""
 	primary   string    // the run ID of the server that executed the last heartbeat
-	last      Heartbeat // that counted
+	last      Heartbeat // the last heartbeat that OnHeartbeat accepted
 	lastAt    localcache.Instant
-	pushTimes []pushTime // ascending; of heartbeats that the writer has not acknowledged yet
+	pushTimes []pushTime // ascending; for heartbeats that the writer has not yet reported as received
 	best      *clockSync
-	received  []received // ascending; the last one before a confirmed moment, and all later ones
-	own       Heartbeat  // the term that this node writes, and its last push, whichever term counts
+	received  []received // ascending; the heartbeat behind the current watermark, and all later ones
+	own       Heartbeat  // the state of this node's own heartbeats, while it is a writer
 }
 
-// A pushTime says that the replica pushed a heartbeat after an instant. It says nothing of other heartbeats: a late one is executed after its successors.
+// A pushTime records that the replica pushed the heartbeat with this number after a local instant. It says nothing
+// about other heartbeats, because a delayed heartbeat may be executed after its successors.
 type pushTime struct {
 	number int64
 	after  localcache.Instant
 }
 
-// received says that the push of a heartbeat arrived at an instant, and that the primary executed it at executed or later.
+// received records a heartbeat's arrival at this node (at), and the earliest instant at which the primary can have
+// executed it (executed).
 type received struct{ at, executed localcache.Instant }
 
-// Reset prepares for a connection to the server with this run ID.
+// Reset discards all state for a new tracking connection, to the replica with this run ID.
 func (c *Clock) Reset(replica string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -58,8 +66,9 @@ func (c *Clock) Reset(replica string) {
 	c.pushTimes, c.best, c.received = nil, nil, nil
 }
 
-// OnHeartbeat takes a push. It counts only if the primary with the given run ID has executed it. answered is when the connection's last answered
-// command was sent, or 0. changed is true if the primary is another server, was promoted, or owns other slots since the last heartbeat.
+// OnHeartbeat handles the push of a heartbeat. It ignores the heartbeat unless the server with the run ID primary has
+// executed it. answered is when the connection's last answered command was sent, or 0. changed is true if the primary
+// is another server, was promoted, or owns other slots since the last heartbeat.
 func (c *Clock) OnHeartbeat(h Heartbeat, primary string, answered, now localcache.Instant) (changed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -70,7 +79,9 @@ func (c *Clock) OnHeartbeat(h Heartbeat, primary string, answered, now localcach
 		c.own.acked, c.own.ackedAt = h.number, now
 	}
 	if h.term != c.last.term {
-		// Several nodes write for a moment, or for good if they use several databases. One term counts, if possible one that synchronizes clocks.
+		// Several nodes may write heartbeats: briefly during a takeover, or permanently if they use different
+		// databases. Follow one writer's term, and prefer a writer that has received a heartbeat, which clockSync
+		// needs.
 		if c.last.term != "" && now.Sub(c.lastAt) < LeaseTTL/2 && (c.last.acked > 0 || h.acked == 0) {
 			return false
 		}
@@ -89,14 +100,15 @@ func (c *Clock) OnHeartbeat(h Heartbeat, primary string, answered, now localcach
 		return changed
 	}
 	if executed, n := c.best.executed(h), len(c.received); executed > now {
-		c.best = nil // a clock has stopped
+		c.best = nil // executed after its own arrival is impossible, so a clock has stopped
 	} else if n == 0 || executed > c.received[n-1].executed {
 		c.received = append(c.received, received{now, executed})
 	}
 	return changed
 }
 
-// synchronize improves best with the heartbeat that h acknowledges. The caller holds the lock.
+// synchronize compares the clocks, using the earlier heartbeat that h reports as received by the writer. It keeps the
+// result in best if that gives later watermarks, or if best is too old. The caller holds the lock.
 func (c *Clock) synchronize(h Heartbeat, now localcache.Instant) {
 	n := 0
 	for n < len(c.pushTimes) && c.pushTimes[n].number < h.acked {
@@ -112,8 +124,9 @@ func (c *Clock) synchronize(h Heartbeat, now localcache.Instant) {
 	}
 }
 
-// Watermark translates the connection's watermark, which refers to the replica, into one that refers to the primary.
-// A heartbeat that arrived after confirmed does not count, because it may have overtaken the pushes of earlier writes.
+// Watermark converts confirmed, the tracking connection's watermark for the replica's writes, into a watermark for the
+// primary's writes. A heartbeat that arrived after confirmed does not count, because it may have overtaken the pushes
+// of earlier writes.
 func (c *Clock) Watermark(confirmed localcache.Instant) (asOf localcache.Instant, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -128,7 +141,8 @@ func (c *Clock) Watermark(confirmed localcache.Instant) (asOf localcache.Instant
 	return c.received[0].executed, true
 }
 
-// Forget drops the received heartbeats, because the replica may now have another history.
+// Forget drops the received heartbeats after a flush or a disconnect, because the replica may now replicate another
+// primary.
 func (c *Clock) Forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -142,7 +156,7 @@ func (c *Clock) Primary() string {
 	return c.primary
 }
 
-// Confirms reports whether the primary owned exactly these slots at the last heartbeat. slots may be nil.
+// Confirms reports whether the primary owned exactly these slots at the last heartbeat. It is false for nil.
 func (c *Clock) Confirms(slots *topology.SlotSet) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

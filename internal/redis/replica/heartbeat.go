@@ -13,17 +13,18 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A push carries only a key, so the key holds the whole heartbeat. These names are a data format: nodes of all releases share one writer.
+// A push carries only a key's name, so the name holds the whole replication heartbeat. Do not change the format,
+// because nodes of all releases read the heartbeats of one writer.
 const (
-	KeyPrefix       = "nearcache:beat" // of leases and heartbeats; users need it in their ACL
+	KeyPrefix       = "nearcache:beat" // begins the keys of heartbeats and of the writer's lease; the ACL must allow it
 	leasePrefix     = KeyPrefix + "."  // followed by the address and the run ID of the replica
 	HeartbeatPrefix = KeyPrefix + ":"  // followed by the address of the replica, a colon and the heartbeat
 
-	runIDLength    = 16 // enough to tell servers apart
+	runIDLength    = 16 // the characters of a run ID that a heartbeat includes: enough to tell servers apart
 	checksumLength = 16
 )
 
-// HeartbeatsOf returns the prefix of the heartbeats for the nodes that know a replica by an address.
+// HeartbeatsOf returns the key prefix of the replication heartbeats for the replica at an address.
 func HeartbeatsOf(address string) string { return HeartbeatPrefix + address + ":" }
 
 // A Heartbeat is a replication heartbeat. Its times are on the writer's monotonic clock.
@@ -31,15 +32,16 @@ type Heartbeat struct {
 	replica string // the run ID of the replica whose followers it serves
 	primary string // the run ID of the server that executed it
 	history string // the primary's replication ID, which changes with each promotion
-	term    string // names the period in which one node is the writer
+	term    string // a random ID for one node's period as the writer
 	number  int64
-	sent    localcache.Instant // or earlier
-	acked   int64              // the last heartbeat of the term that was pushed to the writer; 0 before the first
-	ackedAt localcache.Instant // when that push had arrived
+	sent    localcache.Instant // when the heartbeat was sent, or slightly earlier
+	acked   int64              // the number of the last heartbeat that the writer has received; 0 for none
+	ackedAt localcache.Instant // when the writer received that heartbeat
 	slots   string             // the checksum of the primary's slots, at sent or later; "" outside a cluster
 }
 
-// ParseHeartbeat reads a key after its prefix. Times are in microseconds. In a cluster, a hash tag follows the replica, and the checksum comes last.
+// ParseHeartbeat parses a heartbeat's key without its prefix: the fields of Heartbeat in order, separated by colons.
+// Times are in microseconds. In a cluster, a hash tag follows the replica's run ID, and the checksum comes last.
 func ParseHeartbeat(name string) (h Heartbeat, ok bool) {
 	parts, slots := strings.Split(name, ":"), ""
 	if len(parts) == 9 && len(parts[8]) == checksumLength {
@@ -60,9 +62,10 @@ func ParseHeartbeat(name string) (h Heartbeat, ok bool) {
 	return h, h.replica != "" && h.primary != "" && h.history != "" && h.term != ""
 }
 
-// suffix returns the part of the key after the history, which the script adds.
+// suffix returns the part of a heartbeat's key that follows the replication ID. lua.Heartbeat inserts that ID on the
+// server.
 func (h *Heartbeat) suffix() string {
-	ackedAt := h.ackedAt.Add(time.Microsecond - 1) // rounded up, as sent is rounded down
+	ackedAt := h.ackedAt.Add(time.Microsecond - 1) // round up, and sent down, so that watermarks err on the early side
 	name := fmt.Sprintf("%s:%d:%d:%d:%d", h.term, h.number, micros(h.sent), h.acked, micros(ackedAt))
 	if h.slots != "" {
 		name += ":" + h.slots
@@ -76,7 +79,8 @@ func fromMicros(n int64) localcache.Instant {
 }
 func shortRunID(id string) string { return id[:min(len(id), runIDLength)] }
 
-// checksum stands for the primary's slots in a heartbeat, because a replica's tracking connection does not report them.
+// checksum returns a short hash of the primary's slots. Heartbeats carry it, because a replica's tracking connection
+// does not report slot moves.
 func checksum(slots *topology.SlotSet) string {
 	words := make([]byte, 0, 8*len(slots))
 	for _, word := range slots {

@@ -19,11 +19,13 @@ func (m *MinWatermark) Raise(to localcache.Instant) {
 	}
 }
 
-// NextTick returns the earliest watermark that covers everything so far. A watermark equal to the clock may be from earlier in the same tick.
+// NextTick returns the earliest watermark that covers every write up to now. It is one tick ahead of the clock, because
+// a watermark equal to the clock may be from earlier in the same tick.
 func NextTick() localcache.Instant { return localcache.Now() + 1 }
 
-// MinWatermarks keep a replica from returning anything older than this node has read or written at the primary. Keys share minimum watermarks by hash.
-// A minimum watermark that is too high costs one read at the primary. Nil MinWatermarks record nothing.
+// MinWatermarks keep a replica from returning anything older than this node has read or written at the primary. They
+// record, by key hash, the watermark that a replica must reach before it is read. A hash collision only sends a read to
+// the primary. A nil *MinWatermarks records nothing.
 type MinWatermarks struct {
 	seed  maphash.Seed
 	all   MinWatermark

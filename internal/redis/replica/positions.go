@@ -21,8 +21,8 @@ import (
 // ErrBehind means that a replica has not yet applied a write that its primary has acknowledged.
 var ErrBehind = errors.New("nearcache: the replica is behind its primary")
 
-// Positions maps a primary's replication offsets to instants. Once a replica has pushed everything up to an offset, its instant is a watermark.
-// The zero value is ready.
+// Positions records which replication offset a primary had reached at each of its watermarks. Once a replica has pushed
+// everything up to an offset, the matching instant is that replica's watermark. The zero value is ready.
 type Positions struct {
 	mu      sync.Mutex
 	history string
@@ -35,13 +35,14 @@ type position struct {
 	asOf   localcache.Instant
 }
 
-// Positions reach back further than a useful replica can lag.
+// Positions keeps about positionsPerBound offsets for each MaxStaleness of time, and at most maxPositions. That reaches
+// back further than a useful replica can lag.
 const (
 	positionsPerBound = 128
 	maxPositions      = 4 * positionsPerBound
 )
 
-// Record takes a position of the primary. bound is MaxStaleness.
+// Record records the primary's replication offset at the watermark asOf. bound is MaxStaleness.
 func (p *Positions) Record(asOf localcache.Instant, at tracking.Position, bound time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -58,7 +59,8 @@ func (p *Positions) Record(asOf localcache.Instant, at tracking.Position, bound 
 	}
 }
 
-// Watermark returns the latest instant whose position a replica has reached. diverged means that the replica has another history.
+// Watermark returns the latest instant whose primary offset a replica has reached. diverged means that the replica has
+// another replication ID, so the offsets cannot be compared.
 func (p *Positions) Watermark(replica tracking.Position) (asOf localcache.Instant, ok, diverged bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -72,14 +74,15 @@ func (p *Positions) Watermark(replica tracking.Position) (asOf localcache.Instan
 	return p.known[n-1].asOf, true, false
 }
 
-// A Client sends commands to a replica, together with a query for its position. A replica can go back in time, for example when it restarts
-// from an old file. The commands then fail with ErrBehind.
+// A Client sends commands to a replica, together with a query for its replication offset. If the offset is below what
+// the replica has already pushed, the commands fail with ErrBehind. That happens when the replica restarts from an old
+// snapshot.
 type Client struct {
 	rueidis.Client
-	Delivered  *atomic.Pointer[tracking.Position] // up to which the replica has pushed; nil while unknown
+	Delivered  *atomic.Pointer[tracking.Position] // the offset up to which the replica has pushed; nil while unknown
 	Cluster    bool
-	AvoidsRole func() bool // conn.Pinned.AvoidsRole: the replica may have been promoted
-	noRole     atomic.Bool // the replica has refused ROLE, so INFO names the position
+	AvoidsRole func() bool // reports whether ROLE is denied or unsafe: see conn.Pinned.AvoidsRole
+	noRole     atomic.Bool // the replica has refused ROLE, so INFO reports the offset
 }
 
 // Do is DoMulti for one command.
@@ -89,13 +92,13 @@ func (c *Client) Do(ctx context.Context, command rueidis.Completed) rueidis.Redi
 
 // DoMulti sends commands after the query for the position.
 func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
-	at := c.Delivered.Load() // the readers were routed here at this position or an earlier one
+	at := c.Delivered.Load() // at least the offset on which the choice of this replica was based
 	before := rueidis.Commands{c.B().Role().Build()}
 	if c.noRole.Load() || c.AvoidsRole() {
 		before[0] = c.B().Info().Section("replication").Build()
 	}
 	if c.Cluster {
-		before = append(before, c.B().Readonly().Build()) // cheaper than to remember which connections are new
+		before = append(before, c.B().Readonly().Build()) // cheaper than tracking which connections have sent it
 	}
 	results := c.Client.DoMulti(ctx, append(before, commands...)...)
 	answer, err := results[0].ToAny()
@@ -103,7 +106,7 @@ func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) []r
 		return conn.FailAll(err, len(commands))
 	}
 	if send.IsUnsupported(err) {
-		c.noRole.Store(true) // the primary answers this time
+		c.noRole.Store(true) // use INFO next time; this read fails below, and goes to the primary
 	}
 	if now, ok := reply.ParseReplication(answer); !ok || at == nil || now.Role != reply.Replica || now.Source != at.Source || now.Offset < max(at.Offset, 0) {
 		return conn.FailAll(ErrBehind, len(commands))

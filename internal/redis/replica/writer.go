@@ -26,13 +26,13 @@ const (
 	Interval = 50 * time.Millisecond // between two heartbeats
 	LeaseTTL = 6 * Interval          // after this long without a heartbeat, other nodes take over
 
-	takeoverSpread = 4 * Interval    // the nodes' attempts to take over are spread over this time
-	standbyTime    = 2 * time.Second // the least wait of a node that may not write
-	slowRoundTrip  = 4 * Interval    // the writer's delay adds to the staleness of all followers
-	maxTagTries    = 20_000          // enough for a primary that owns one in a thousand slots
+	takeoverSpread = 4 * Interval    // the nodes' attempts to become the writer are spread over this time
+	standbyTime    = 2 * time.Second // the least pause after a node has failed to be the writer
+	slowRoundTrip  = 4 * Interval    // a slower writer steps down: its delay makes all followers staler
+	maxTagTries    = 20_000          // limits hashTag; enough for a primary that owns one slot in 1,000
 )
 
-// A Follower is the node on whose behalf a Writer works.
+// A Follower is the node that a Writer belongs to, which gets its invalidations from the replica.
 type Follower interface {
 	// Status returns the state of the tracking connection to the replica.
 	Status() tracking.Status
@@ -44,24 +44,25 @@ type Follower interface {
 	PrimaryUnreachable(err error)
 }
 
-// A Writer writes the heartbeats for one replica while no other node does, unless its own round trips are slow.
+// A Writer writes the replication heartbeats for one replica at its primary. Every follower runs a Writer, and a lease
+// in Redis elects one of them. A Writer whose own round trips are slow lets another take over.
 type Writer struct {
 	Follower Follower
 	Clock    *Clock
-	Replica  string        // its address
+	Replica  string        // the replica's address
 	Primary  tracking.Node // with an ID in a cluster
 	Conn     *conn.Pinned  // to the primary
 	Timeout  time.Duration // of one heartbeat
 
 	term      string // "" while this node does not write
 	number    int64
-	hasLease  bool // at the last reply
+	hasLease  bool // this node held the writer's lease at the last reply
 	slots     topology.StableSlots
-	skipTags  int                // hash tags whose slots were migrating
-	slowSince localcache.Instant // 0 after a quick heartbeat
+	skipTags  int                // how many hash tags to skip, because their slots were migrating
+	slowSince localcache.Instant // when the round trips became slow; 0 after a quick heartbeat
 }
 
-// Run works until ctx ends.
+// Run writes heartbeats, or waits to take over from another writer, until ctx ends.
 func (w *Writer) Run(ctx context.Context) {
 	for wait := time.Duration(0); background.Pause(ctx, wait) == nil; {
 		wait = w.step(ctx)
@@ -74,7 +75,7 @@ func (w *Writer) step(ctx context.Context) time.Duration {
 	switch silence := w.Clock.silence(began); {
 	case !w.Follower.Connected():
 		w.term = ""
-		return Interval // short, so that a new connection is not mistaken for a silent one
+		return Interval // check again soon, or a new connection would look as if it got no heartbeats
 	case w.term != "":
 	case silence < LeaseTTL:
 		return LeaseTTL - silence + spread(takeoverSpread)
@@ -92,7 +93,8 @@ func (w *Writer) step(ctx context.Context) time.Duration {
 	return max(0, Interval-localcache.Now().Sub(began))
 }
 
-// staysSlow reports whether round trips to the primary or the replica have been slow for standbyTime. The replica's lag is the same for every writer, and does not count.
+// staysSlow reports whether round trips to the primary or the replica have been slow for standbyTime. The replica's lag
+// is the same for every writer, and does not count.
 func (w *Writer) staysSlow(began localcache.Instant) bool {
 	now, answered := localcache.Now(), w.Follower.Status().Answered
 	if now.Sub(began) <= slowRoundTrip && (answered.IsZero() || time.Since(answered) <= slowRoundTrip) {
@@ -103,7 +105,8 @@ func (w *Writer) staysSlow(began localcache.Instant) bool {
 	return w.slowSince != 0 && now.Sub(w.slowSince) > standbyTime
 }
 
-// spread returns a random delay up to limit, and rarely a short one. So the first of many nodes starts well before the others, which then hear of it.
+// spread returns a random delay up to limit, in which short delays are rare. So one of many nodes tries to become the
+// writer well before the others, which then see its heartbeats and stay idle.
 func spread(limit time.Duration) time.Duration {
 	const maxNodes = 10_000
 	return time.Duration(float64(limit) * math.Log(1+rand.Float64()*(maxNodes-1)) / math.Log(maxNodes))
