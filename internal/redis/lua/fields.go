@@ -1,8 +1,8 @@
 package lua
 
-// ShortestFieldTTL returns the milliseconds until the first field of a hash expires, or -1 if no field has a TTL.
-// KEYS: the key. ARGV: the most fields to examine. For a larger hash, another type, or an encoding without TTLs, the
-// script returns the reply of OBJECT ENCODING. So it does if a field has expired and Redis has not removed it yet.
+// ShortestFieldTTL returns the milliseconds until the first field of a hash expires, or -1 if no field has a TTL. KEYS:
+// the key. ARGV: the most fields to examine. For a larger hash, another type, or an encoding without TTLs, the script
+// returns the reply of OBJECT ENCODING instead. It does the same if Redis has not yet removed an expired field.
 const ShortestFieldTTL = `
 local encoding = redis.call('OBJECT', 'ENCODING', KEYS[1])
 if encoding ~= 'hashtable' and encoding ~= 'listpackex' then return encoding end
@@ -20,8 +20,8 @@ return shortest`
 // ShortestFieldTTLCommands is the most commands that ShortestFieldTTL calls.
 const ShortestFieldTTLCommands = 4
 
-// ShortestFieldTTLCalled returns how many commands ShortestFieldTTL has called for a reply: an int64, a string or nil.
-// It takes the rare hash with an expired field for a large one.
+// ShortestFieldTTLCalled returns how many Redis commands ShortestFieldTTL has run, judging by its reply: an int64, a
+// string or nil. It undercounts for the rare hash with an expired field, whose reply looks like that of a large hash.
 func ShortestFieldTTLCalled(reply any) int {
 	if _, examined := reply.(int64); examined {
 		return ShortestFieldTTLCommands

@@ -1,8 +1,11 @@
 package lua
 
-// Heartbeat writes a replication heartbeat, unless another node holds the writer's lease. The lease only limits the traffic, and no guarantee rests on it.
-// KEYS: the lease, and the heartbeat's key up to the history. ARGV: the term, the lease's TTL in milliseconds, and the rest of the key.
-// The script begins with a write, which a replica refuses. It deletes the heartbeat's key, which is still pushed once.
+// Heartbeat writes a replication heartbeat (see package replica), unless another node holds the writer's lease. The
+// lease only limits the traffic, and no guarantee rests on it. The script begins with a write, so a demoted server
+// refuses it. It sets and deletes the heartbeat's key, which causes one push and leaves nothing behind.
+//
+// KEYS: the lease, and the heartbeat's key up to the replication ID. ARGV: the writer's term, the lease's TTL in
+// milliseconds, and the rest of the key.
 const Heartbeat = `
 if not redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2], 'NX') then
 	if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end

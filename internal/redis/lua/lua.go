@@ -1,10 +1,11 @@
-// Package lua holds the text of the scripts that packages l2 and probe run. Package memory recognizes each script by this exact text and imitates it in
-// Go. Its tests compare the imitation with a real server, so change both together.
+// Package lua holds the text of the library's Lua scripts. The Redis emulator, package memory, recognizes each script
+// by this exact text and implements it in Go. Its tests compare the emulator with a real server, so change both
+// together.
 package lua
 
-// Replace stores ARGV[2] for ARGV[3] milliseconds if the key still holds ARGV[1]. If ARGV[3] is 0, it deletes the key instead. It also deletes the
-// key if ARGV[1] is the lease of a load that may have read data from before a deletion: see the lag tombstone in package l2.
-// ARGV[4] is optional, and names a second such tombstone.
+// Replace is a compare-and-set: it stores ARGV[2] for ARGV[3] milliseconds if the key still holds ARGV[1]. If ARGV[3]
+// is 0, it deletes the key instead. It also deletes the key if ARGV[1] is the lease of a load that began within
+// SourceLag of a deletion: see the lag tombstone in package l2. ARGV[4] is optional, and names a second such tombstone.
 const Replace = `
 if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
 local late = false
@@ -27,14 +28,16 @@ if left < 0 or left > tonumber(ARGV[4]) then return 0 end
 if ARGV[3] == '0' then redis.call('DEL', KEYS[1]) else redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3]) end
 return 1`
 
-// Touch sets the TTL of a value to ARGV[2] milliseconds. It skips markers, which begin with ARGV[1]: a lease must not outlive its holder.
+// Touch sets the TTL of a value to ARGV[2] milliseconds. It skips markers, which begin with ARGV[1], because an
+// extended lease would keep readers waiting after its holder has died.
 const Touch = `
 if redis.call('GETRANGE', KEYS[1], 0, #ARGV[1] - 1) == ARGV[1] then return 0 end
 return redis.call('PEXPIRE', KEYS[1], ARGV[2])`
 
-// Note adds the tagging ARGV[1] to those of an item, for at least ARGV[2] milliseconds. It adds a quarter to that time, so that not every write of
-// an item also writes its taggings. Each tagging carries its expiry in seconds, so that those of past releases are dropped. ARGV[3] is the caller's
-// time; clocks may be an hour apart.
+// Note adds ARGV[1], which identifies a set of tags, to the key that lists the tag sets of one item (see l2.Note). The
+// entry lasts at least ARGV[2] milliseconds, plus a quarter, so that most writes of the item need not change the list.
+// Each entry carries its expiry in Unix seconds, so that those of past releases are dropped. ARGV[3] is the caller's
+// Unix time; the nodes' clocks may be an hour apart.
 const Note = `
 local ends, more, others = ARGV[3] + math.ceil(ARGV[2] / 1000), math.ceil(ARGV[2] / 4000), ''
 local held = redis.call('GET', KEYS[1])
@@ -49,29 +52,32 @@ local left = held and redis.call('PTTL', KEYS[1]) or 0
 redis.call('SET', KEYS[1], ARGV[1] .. '=' .. string.format('%d', ends + more) .. others, 'PX', math.max(left, ARGV[2] + more * 1000))
 return 1`
 
-// SetTombstone stores ARGV[1] for that many milliseconds, also in a full Redis. Redis lets a script go on writing once it has deleted a key.
+// SetTombstone sets a tombstone whose value and TTL in milliseconds are ARGV[1]. It works even at maxmemory, because
+// Redis lets a script go on writing once it has run a DEL.
 const SetTombstone = `
 local existed = redis.call('DEL', KEYS[1])
 redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[1])
 return existed`
 
-// Probe sets and deletes a key that does not exist, so that Redis sends an invalidation. The TTL is for a user who may not delete the key.
+// Probe sets and deletes a key that does not exist, so that Redis sends an invalidation. The TTL of 1 ms removes the
+// key if the ACL denies DEL.
 const Probe = `
 if not redis.call('SET', KEYS[1], '', 'PX', 1, 'NX') then return 0 end
 redis.pcall('DEL', KEYS[1])
 return 1`
 
-// Unregister sets and deletes a key that does not exist, which ends its registrations. No client sees the key.
-// The first DEL lets the script write in a full Redis, and stops a user who could not delete the key again.
+// Unregister sets and deletes a key that does not exist, which removes it from Redis's tracking table. No client sees
+// the key. The first DEL lets the script write at maxmemory, and makes it fail before the SET if the ACL denies DEL.
 const Unregister = `
 if redis.call('PTTL', KEYS[1]) ~= -2 then return 0 end
 redis.call('DEL', KEYS[1])
 redis.call('SET', KEYS[1], '')
 return redis.call('DEL', KEYS[1])`
 
-// LogTombstoneTTL notes that tombstones with a TTL of ARGV[1] are written for ten more minutes, unless five are left.
-// The log's own TTL, which starts at ARGV[2] minutes, is its clock. An entry "TTL=N" ends when that has fallen to N
-// minutes. Rounding only makes an entry end later.
+// LogTombstoneTTL records in a cache's TTL log (see package l2) that tombstones with a TTL of ARGV[1] may be written
+// for ten more minutes. It does nothing if the entry has more than five minutes left. The log's own TTL, which starts
+// at ARGV[2] minutes, serves as its clock: an entry "TTL=N" ends when that has fallen to N minutes. Rounding only makes
+// an entry end later.
 const LogTombstoneTTL = `
 local life, left, others = tonumber(ARGV[2]), math.ceil(redis.call('PTTL', KEYS[1]) / 60000), ''
 for ttl, ends in string.gmatch(redis.call('GET', KEYS[1]) or '', '(%d+)=(%d+)') do
