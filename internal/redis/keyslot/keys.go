@@ -13,10 +13,10 @@ func HasHashTag(key string) bool {
 	return strings.IndexByte(rest, '}') > 0
 }
 
-// KeyInSlot appends four digits of base 36 to a key without a hash tag: the lowest that put it into a slot.
-// Keys in Redis have these names, so the result must never change.
+// KeyInSlot returns key plus a suffix that puts it into the given cluster slot. The suffix is the lowest fitting number
+// of four base-36 digits. key must have no hash tag. Keys in Redis have these names, so the result must never change.
 func KeyInSlot(key string, slot int) string {
-	// The checksum is linear: the slot of the key with an ending is that of the key with zeros, XOR that of the ending.
+	// CRC16 is linear: the slot of key+suffix is the slot of key plus four zero bytes, XOR the slot of the suffix.
 	return key + string(endings()[slot^Of(key, "\x00\x00\x00\x00")][:])
 }
 
@@ -41,7 +41,7 @@ func OwnedKey(key string, owned func(slot int) bool) string {
 	return ""
 }
 
-// endings returns the lowest number of four digits in each slot.
+// endings returns a table with, for each slot, the lowest number of four base-36 digits that hashes to that slot.
 var endings = sync.OnceValue(func() *[Count][4]byte {
 	all := new([Count][4]byte)
 	for n, missing := int64(36*36*36), Count; missing > 0; n++ {
