@@ -1,5 +1,5 @@
-// Package reply interprets what a Redis server says: the class of an error reply, and the replies of ROLE, HELLO and INFO.
-// No other package matches the text of a reply.
+// Package reply interprets what a Redis server says: the class of an error reply, and the replies of ROLE, HELLO and
+// INFO. No other package matches the text of a reply.
 package reply
 
 import (
@@ -15,7 +15,7 @@ import (
 // A Class is the meaning of an error reply.
 type Class int
 
-// The classes. None stands for everything that is no error reply: nil, a nil reply, or a network error.
+// The classes of error replies. None stands for anything else: nil, a nil reply, or a network error.
 const (
 	None Class = iota
 	Other
@@ -39,7 +39,7 @@ const (
 	NoReplicas
 	MaxClients
 	BadCredentials
-	CommandDenied // by the ACL
+	CommandDenied // the ACL denies the command
 	KeyDenied     // the ACL denies a key or a channel
 	ScriptDenied  // the ACL denies a command inside a script
 	ProtectedMode
@@ -69,7 +69,8 @@ var byPhrase = []struct {
 	{"db index", BadDatabase}, {"select is not allowed", NoDatabases}, {"client names cannot", BadClientName},
 }
 
-// A HandshakeError is an error reply to the first commands of a connection, which no client library has read.
+// A HandshakeError is an error reply to the first commands of a connection, which package conn reads itself, before
+// rueidis gets the connection.
 type HandshakeError string
 
 func (e HandshakeError) Error() string { return string(e) }
@@ -93,7 +94,8 @@ func commandError(err error) (text string, ok bool) {
 	return "", false
 }
 
-// Text returns the error reply that err wraps, without "ERR ". The text is not redacted: pass it to secret.Keeper.Hide before any output.
+// Text returns the error reply that err wraps, without "ERR ". The text is not redacted: pass it to secret.Keeper.Hide
+// before any output.
 func Text(err error) (text string, ok bool) {
 	if text, ok = commandError(err); !ok {
 		var e HandshakeError
@@ -111,7 +113,8 @@ func Classify(err error) Class {
 	}
 	code, _, _ := strings.Cut(text, " ")
 	class, known := byCode[code]
-	if _, inner, nested := strings.Cut(text, ": -"); nested && !known { // Redis 6.2 wraps the error of a command in that of its script
+	// Redis 6.2 wraps the error of a command in that of its script.
+	if _, inner, nested := strings.Cut(text, ": -"); nested && !known {
 		code, _, _ = strings.Cut(inner, " ")
 		class, known = byCode[code]
 	}
@@ -149,7 +152,8 @@ func IsDenied(err error) bool { return Is(err, CommandDenied, KeyDenied, ScriptD
 // IsBusy reports whether the server cannot answer yet, because it runs a script or loads its data.
 func IsBusy(err error) bool { return Is(err, Busy, Loading) }
 
-// IsFromReplica reports whether a replica has refused a write, or a read while it has no primary. The command was not executed.
+// IsFromReplica reports whether a replica has refused a write, or a read while it has no primary. The command was not
+// executed.
 func IsFromReplica(err error) bool { return Is(err, ReadOnly, MasterDown) }
 
 // IsError reports whether the server has received a command and replied with an error.
@@ -164,13 +168,14 @@ func IsRefusal(err error) bool { return IsError(err) && !IsBusy(err) }
 // IsNetworkError reports whether a command got no reply. That includes a connection that the server has refused.
 func IsNetworkError(err error) bool { return err != nil && !rueidis.IsRedisNil(err) && !IsError(err) }
 
-// LacksPassword reports whether the server requires a password, and has got none.
+// LacksPassword reports whether the server requires a password, and the client has sent none.
 func LacksPassword(err error) bool {
 	text, _ := Text(err)
 	return strings.HasPrefix(text, "NOAUTH")
 }
 
-// Shorten replaces Redis's long reply to a HELLO without a password in the text of err. The result wraps err.
+// Shorten returns err with a short text in place of Redis's long reply to a HELLO without a password. The result wraps
+// err.
 func Shorten(err error) error {
 	if text, _ := Text(err); strings.HasPrefix(text, "NOAUTH HELLO") {
 		return fmt.Errorf("%.0w%s", err, strings.ReplaceAll(err.Error(), text, "NOAUTH the server requires a password"))

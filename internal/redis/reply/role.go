@@ -12,7 +12,8 @@ type Info string
 
 // Field returns the value of a field, or "" if there is none.
 func (i Info) Field(name string) string {
-	for line := range strings.Lines(strings.TrimPrefix(string(i), "txt:")) { // RESP3 names the format of a verbatim string
+	// RESP3 prefixes a verbatim string with its format, "txt:".
+	for line := range strings.Lines(strings.TrimPrefix(string(i), "txt:")) {
 		if value, ok := strings.CutPrefix(line, name); ok && strings.HasPrefix(value, ":") {
 			return strings.TrimSpace(value[1:])
 		}
@@ -26,7 +27,7 @@ func (i Info) Int(name string) int64 {
 	return n
 }
 
-// A Role is a server's role, as ROLE spells it. It is empty if the server has not named one.
+// A Role is a server's role, in the words of the command ROLE. It is empty if the server has not named one.
 type Role string
 
 // The roles.
@@ -67,14 +68,15 @@ func ParseRole(reply any) Role {
 			return ParseRole(fields)
 		}
 	}
-	if role == "replica" { // as HELLO spells it
+	if role == "replica" { // HELLO says "replica" where ROLE says "slave"
 		return Replica
 	}
 	return Role(role)
 }
 
 // RoleDropsOutput reports whether ROLE can make the server drop pending replies and pushes, as Valkey 9 does with I/O
-// threads (fact 16 of docs/coherence.md). Those can be enabled at any time, so only the version in HELLO counts.
+// threads (fact 16 of docs/coherence.md). I/O threads can be enabled at any time, so only the product and version
+// decide.
 func RoleDropsOutput(product, version string) bool {
 	if product == "redis" {
 		return version == valkeyCompatibilityVersion
@@ -95,7 +97,8 @@ type Replication struct {
 	Offset  int64  // what the server has applied; -1 for a replica that is not connected to its primary
 }
 
-// ParseReplication reads the reply of INFO replication, or a replica's reply of ROLE. ok is false if the role or the offset is missing.
+// ParseReplication reads the reply of INFO replication, or a replica's reply of ROLE. ok is false if the role or the
+// offset is missing.
 func ParseReplication(reply any) (r Replication, ok bool) {
 	r.Role = ParseRole(reply)
 	if fields, _ := reply.([]any); r.Role == Replica && len(fields) == 5 {
