@@ -10,7 +10,8 @@ import (
 	"strconv"
 )
 
-// ErrSyntax is wrapped by the error for input that is not RESP or exceeds a limit. Other errors come from the connection.
+// ErrSyntax is wrapped by the error for input that is not RESP or exceeds a limit. Other errors come from the
+// connection.
 var ErrSyntax = errors.New("does not speak the protocol of Redis")
 
 const maxDepth = 1024
@@ -19,7 +20,7 @@ const maxDepth = 1024
 type Value struct {
 	Kind     byte    // the first byte on the wire, such as '+', '-', '$', '*' or '>'
 	Text     string  // of a string, a number or an error
-	Elements []Value // of an array, a set or a push; of a map, keys and values alternate
+	Elements []Value // of an array, a set, a push or a map; a map's keys and values alternate
 }
 
 // AppendCommand appends an array of bulk strings.
@@ -31,7 +32,8 @@ func AppendCommand(b []byte, words ...string) []byte {
 	return b
 }
 
-// Read decodes the next message. No string may have more than limit bytes, and no aggregate more than limit entries. Attributes are skipped.
+// Read decodes the next message. No string may have more than limit bytes, and no aggregate more than limit entries.
+// Attributes are skipped.
 func Read(from *bufio.Reader, limit int) (Value, error) {
 	d := decoder{from: from, limit: limit}
 	return d.value(0)
@@ -44,7 +46,8 @@ func ReadFrame(from *bufio.Reader) ([]byte, error) {
 	return d.raw.Bytes(), err
 }
 
-// A decoder reads one message. Its memory grows with the bytes that arrive, not with the lengths that they announce.
+// A decoder reads one message. It allocates only for bytes that have arrived, so a false length in a header cannot
+// exhaust the memory.
 type decoder struct {
 	from  *bufio.Reader
 	limit int
@@ -85,7 +88,7 @@ func (d *decoder) value(depth int) (Value, error) {
 			}
 			d.raw.Write(part)
 			rest -= len(part)
-			_, _ = d.from.Discard(len(part)) // buffered bytes: cannot fail
+			_, _ = d.from.Discard(len(part)) // cannot fail, because the bytes are buffered
 		}
 		return Value{Kind: kind, Text: string(d.raw.Bytes()[start : start+n])}, nil
 	case '%', '|':

@@ -21,8 +21,9 @@ type Node struct {
 	Address string // host:port
 }
 
-// ParseSlots reads the reply of CLUSTER SLOTS, as rueidis decodes it: ranges of first slot, last slot, and nodes of endpoint, port, id and more. If a
-// node has no endpoint, it is that of the connection on which the question was asked.
+// ParseSlots parses the reply of CLUSTER SLOTS, as rueidis decodes it. Each range has a first slot, a last slot and its
+// nodes, and each node has an endpoint, a port and an ID. A node without an endpoint gets the host of asked, the
+// address of the queried server.
 func ParseSlots(reply any, asked string) ([]SlotRange, error) {
 	rows, ok := reply.([]any)
 	if !ok && reply != nil {
@@ -46,7 +47,7 @@ func ParseSlots(reply any, asked string) ([]SlotRange, error) {
 			case err != nil:
 				return nil, err
 			case i == 0:
-				slots.Primary = node // one without an address cannot be reached, and owns the slots all the same
+				slots.Primary = node // even a primary without a known address owns its slots
 			case node.Address != "":
 				slots.Replicas = append(slots.Replicas, node)
 			}
@@ -56,7 +57,7 @@ func ParseSlots(reply any, asked string) ([]SlotRange, error) {
 	return ranges, nil
 }
 
-// parseNode leaves the address empty if the cluster does not know it.
+// parseNode parses one node of CLUSTER SLOTS. It leaves the address empty if the cluster does not know it.
 func parseNode(reply any, asked string) (Node, error) {
 	fields, ok := reply.([]any)
 	if !ok || len(fields) < 3 {
