@@ -1,4 +1,5 @@
-// Package rueidismsg makes messages of rueidis, which has no constructors for them.
+// Package rueidismsg builds rueidis.RedisMessage values, for which rueidis has no constructors. The drop-in client
+// needs them to answer commands from L1.
 //
 // This file has all that nearcache knows about two private details: the format of CacheMarshal, and the memory layout
 // of a RedisMessage. Both are checked when the program starts. If [Check] returns an error, the constructors return
@@ -18,7 +19,8 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// An encoded message is its expiry and one value. A value is a RESP type, a number and the contents, if it has any.
+// In the format of CacheMarshal, a message is its expiry and one value. A value is a RESP type, a number and the
+// contents, if it has any.
 const (
 	expiryBytes = 7 // Unix milliseconds, little-endian
 	headerBytes = 9 // the type, and the number in big-endian order
@@ -26,7 +28,8 @@ const (
 	messageBytes = int64(unsafe.Sizeof(rueidis.RedisMessage{}))
 )
 
-// A layout is the result of the start-up check.
+// A layout holds what the start-up check has learned about rueidis.RedisMessage: the offsets of its private fields, and
+// templates for new messages.
 type layout struct {
 	err    error // if set, the other fields are zero
 	decode decoder
@@ -53,19 +56,20 @@ func init() { current.Store(inspect(decode)) }
 // Check returns why this package cannot make messages for the linked version of rueidis, or nil.
 func Check() error { return current.Load().err }
 
-// FailCheck imitates an unknown version of rueidis until restore is called. It is for tests that do not run in parallel.
+// FailCheck imitates an unknown version of rueidis until restore is called. It is for tests that do not run in
+// parallel.
 func FailCheck() (restore func()) {
 	previous := current.Swap(&layout{err: errFormat})
 	return func() { current.Store(previous) }
 }
 
-// Null returns a nil reply, marked as a hit.
+// Null returns a nil reply whose IsCacheHit is true.
 func Null() rueidis.RedisMessage { return current.Load().null }
 
-// Integer returns an integer reply, marked as a hit.
+// Integer returns an integer reply whose IsCacheHit is true.
 func Integer(n int64) rueidis.RedisMessage { return current.Load().scalar(':', n, "") }
 
-// String returns a string reply, marked as a hit.
+// String returns a string reply whose IsCacheHit is true.
 func String(text string) rueidis.RedisMessage { return current.Load().text('$', text) }
 
 // Error returns an error reply, or nil if Check fails.
@@ -187,7 +191,8 @@ var (
 	errFields = errors.New("the fields of RedisMessage have changed")
 )
 
-// inspect is the start-up check. Scalars come first, because a misread length of an array could exhaust the memory.
+// inspect checks at start-up that the linked rueidis has the expected format and fields. It checks scalars first,
+// because a misread length of an array could exhaust the memory.
 func inspect(decode decoder) (l *layout) {
 	defer func() {
 		if cause := recover(); cause != nil {
