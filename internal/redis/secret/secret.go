@@ -1,5 +1,5 @@
-// Package secret keeps passwords out of what people read. Servers and proxies that do not know a command repeat its arguments in their answer,
-// and HELLO and AUTH have the password among them.
+// Package secret removes passwords from errors and logs. A server or a proxy that does not know a command repeats its
+// arguments in the error reply, and the arguments of HELLO and AUTH include the password.
 package secret
 
 import (
@@ -18,10 +18,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 )
 
-// kept is how many secrets are remembered. Credentials that are renewed all the time must not add up, and an answer speaks of recent ones.
+// kept is how many secrets a Keeper remembers. Rotating tokens must not accumulate, and an error reply can quote only a
+// recent one.
 const kept = 8
 
-// A Keeper knows the secrets of a client. The zero Keeper knows none. Its methods may be called from any goroutine.
+// A Keeper remembers a client's passwords, in order to hide them in error texts. The zero value is ready. It is safe
+// for concurrent use.
 type Keeper struct {
 	mu    sync.Mutex
 	known []string
@@ -37,7 +39,8 @@ func (k *Keeper) Add(secret string) {
 	k.known = append(k.known[max(0, len(k.known)+1-kept):len(k.known):len(k.known)], secret)
 }
 
-// Watch remembers the passwords of an option, and has every password that its AuthCredentialsFn returns remembered.
+// Watch remembers the passwords of an option. It also wraps the option's AuthCredentialsFn, to remember each password
+// that the function returns.
 func (k *Keeper) Watch(option *rueidis.ClientOption) {
 	k.Add(option.Password)
 	k.Add(option.Sentinel.Password)
@@ -52,9 +55,9 @@ func (k *Keeper) Watch(option *rueidis.ClientOption) {
 	}
 }
 
-// Redact returns err or, if its text contains a secret, an error with the same text without the secret. That error matches what err
-// matches in errors.Is and errors.As, so a password that is an ordinary word changes no behavior. It wraps nothing, so code that prints a
-// chain of errors does not reach the secret.
+// Redact returns err or, if its text contains a secret, an error with the same text without the secret. That error
+// matches what err matches in errors.Is and errors.As, so a password that is an ordinary word changes no behavior. It
+// wraps nothing, so code that prints a chain of errors does not reach the secret.
 func (k *Keeper) Redact(err error) error {
 	if !k.In(err) {
 		return err
@@ -64,7 +67,7 @@ func (k *Keeper) Redact(err error) error {
 
 type redacted struct {
 	text     string
-	original func() error // a function, so that no format prints it
+	original func() error // a function, so that not even %#v prints the secret
 	hide     func(string) string
 }
 
@@ -88,7 +91,8 @@ func (e *redacted) As(target any) bool {
 	return true
 }
 
-// Unredacted returns the error that Redact replaced with err, or else err. The result is for classification, never for output.
+// Unredacted returns the error that Redact replaced with err, or else err. The result is for classification, never for
+// output.
 func Unredacted(err error) error {
 	if e, ok := err.(*redacted); ok { //nolint:errorlint // only this very error
 		return Unredacted(e.original())
@@ -114,7 +118,8 @@ func AsType[E error](err error) (found E, ok bool) {
 	return found, ok
 }
 
-// In reports whether the text of an error contains a secret. The fixed text of a sentinel error reveals nothing, and callers compare those with ==.
+// In reports whether the text of an error contains a secret. It is false for well-known errors such as io.EOF, whose
+// fixed text reveals nothing, and which callers compare with ==.
 func (k *Keeper) In(err error) bool {
 	if err == nil || slices.Contains(sentinels, err) || len(k.all()) == 0 {
 		return false
@@ -125,10 +130,12 @@ func (k *Keeper) In(err error) bool {
 
 var sentinels = []error{rueidis.Nil, rueidis.ErrClosing, context.Canceled, context.DeadlineExceeded, os.ErrDeadlineExceeded, io.EOF, io.ErrUnexpectedEOF}
 
-// partLength is the length from which the beginning of a secret is hidden too. Redis cuts the arguments that it repeats at 128 bytes.
+// partLength is how many leading bytes of a secret suffice for Hide to recognize it. Redis cuts the arguments that it
+// repeats at 128 bytes, so a reply may quote only a part.
 const partLength = 12
 
-// Hide returns text with *** in place of each secret. It also finds a secret that is cut off, quoted, or has spaces for its line breaks.
+// Hide returns text with *** in place of each secret. It also finds a secret that is cut off, quoted, or has spaces for
+// its line breaks.
 func (k *Keeper) Hide(text string) string {
 	var hidden []bool // by byte of text; secrets may overlap
 	for _, secret := range k.all() {
@@ -165,7 +172,7 @@ func (k *Keeper) Hide(text string) string {
 
 var oneLine = strings.NewReplacer("\r", " ", "\n", " ")
 
-// all returns what is known, which nobody may change.
+// all returns the known secrets. The caller must not modify the slice.
 func (k *Keeper) all() []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
