@@ -41,7 +41,7 @@ type Options struct {
 // Diagnose adds the remedy to an error of Open.
 func Diagnose(ctx context.Context, c *Options, err error) error {
 	if errors.Is(err, tracking.ErrNoTracking) || errors.Is(err, tracking.ErrCredentials) {
-		return err // it has its remedy
+		return err // the error already includes its remedy
 	}
 	if c.Redis.Sentinel.MasterSet != "" && c.Redis.AuthCredentialsFn != nil && reply.Is(err, reply.BadCredentials) {
 		return fmt.Errorf("%w; Options.Redis.AuthCredentialsFn takes the place of Sentinel.Username and Sentinel.Password: "+
@@ -56,7 +56,7 @@ func Diagnose(ctx context.Context, c *Options, err error) error {
 	return err
 }
 
-// remedies are for the refusals of a connection that only a change of the configuration ends.
+// remedies gives the advice for each refusal of a connection that only a change of the configuration can end.
 var remedies = map[reply.Class]string{
 	reply.BadDatabase:    "set Options.Redis.SelectDB to a database that the server has",
 	reply.NoDatabases:    "set Options.Redis.SelectDB to 0: the server has no other database",
@@ -106,8 +106,8 @@ func remedyForOne(err error) string {
 	return remedies[reply.Classify(err)]
 }
 
-// tlsMismatch returns an error if only one side of the failed connection uses TLS. Such a server hangs up or stays silent, like one that is
-// unavailable. So tlsMismatch tries both ways, without credentials.
+// tlsMismatch returns an error if only one side of the failed connection uses TLS. The server then hangs up or never
+// answers, which looks like an outage. So tlsMismatch dials both with and without TLS, and sends no credentials.
 func tlsMismatch(ctx context.Context, c *Options, failure error) error {
 	field, config, addresses := "Redis.TLSConfig", c.Redis.TLSConfig, c.Redis.InitAddress
 	if failed, ok := errors.AsType[*tracking.LinkError](failure); ok {
