@@ -18,7 +18,8 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// askTopology is tracking.AskTopology for one address. For a bus it connects as rueidis does, and returns the same kinds of errors.
+// askTopology asks the server at an address for the cluster's slots. With Options.Bus it does not use
+// tracking.AskTopology, which requires RESP3, but returns the same kinds of errors.
 func (o Options) askTopology(ctx context.Context, address string) (view tracking.Topology, _ error) {
 	option := ServerOption(o.Redis, address)
 	if !o.Bus {
@@ -57,7 +58,8 @@ func (o Options) askTopology(ctx context.Context, address string) (view tracking
 	return view, nil
 }
 
-// connect returns a client for a few queries. The end of ctx closes its socket, so that nothing waits for a silent server.
+// connect returns a client for a few queries. The end of ctx closes its socket, so that nothing waits for an
+// unresponsive server.
 func connect(ctx context.Context, option rueidis.ClientOption) (_ rueidis.Client, disconnect func(), _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	base := option
@@ -78,8 +80,8 @@ func connect(ctx context.Context, option rueidis.ClientOption) (_ rueidis.Client
 	return client, func() { cancel(); client.Close() }, nil
 }
 
-// listSlots returns the reply to CLUSTER SLOTS. If a cluster node refuses that, it returns CLUSTER SHARDS in the same form: rueidis
-// uses only that command from version 8.
+// listSlots returns the reply to CLUSTER SLOTS. If a cluster node refuses that command, listSlots returns CLUSTER
+// SHARDS in the same form. rueidis uses only CLUSTER SHARDS from server version 8, so an ACL may allow only that.
 func listSlots(ctx context.Context, redis rueidis.Client, secure bool) (any, error) {
 	answer, refusal := redis.Do(ctx, redis.B().ClusterSlots().Build()).ToAny()
 	if !reply.IsRefusal(refusal) {
@@ -114,11 +116,13 @@ func shardsAsSlots(answer any, secure bool) (rows []any) {
 		}
 	}
 	first := func(row any) int64 { slot, _ := elements(row)[0].(int64); return slot }
-	slices.SortFunc(rows, func(a, b any) int { return cmp.Compare(first(a), first(b)) }) // each node has its own order of shards
+	// Sort the ranges, because each node lists the shards in its own order.
+	slices.SortFunc(rows, func(a, b any) int { return cmp.Compare(first(a), first(b)) })
 	return rows
 }
 
-// precedence puts the primary first among the nodes of a shard. A failed primary remains listed beside its successor.
+// precedence is the sort key that puts a shard's working primary first. CLUSTER SHARDS still lists a failed primary
+// beside its successor.
 func precedence(member map[string]any) int {
 	switch {
 	case reply.ParseRole(member) != reply.Primary:

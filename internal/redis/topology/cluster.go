@@ -28,15 +28,17 @@ type cluster struct {
 func (*cluster) Kind() Kind { return Cluster }
 func (*cluster) Close()     {}
 
-// RedirectorOption keeps the configured addresses, because only they lead to the cluster after all its nodes have moved.
+// RedirectorOption implements Source. It adds the configured addresses to the reachable ones, because only those still
+// lead to the cluster after all its nodes have moved.
 func (c *cluster) RedirectorOption(reachable []string) rueidis.ClientOption {
 	option := withoutReplicas(c.Redis)
 	option.InitAddress = distinct(reachable, c.Redis.InitAddress)
 	return option
 }
 
-// Discover opens a connection for each query. While nodes answer quickly, a silent one is skipped after Options.Timeout. Otherwise each
-// has Dialer.Timeout, because all handshakes may be slow.
+// Discover implements Source, with a new connection for each query. If the cluster has answered quickly before, an
+// unresponsive node is skipped after Options.Timeout. Otherwise each node gets Dialer.Timeout, because all handshakes
+// may be slow.
 func (c *cluster) Discover(ctx context.Context, known []tracking.Node) (tracking.Topology, error) {
 	timeout, began := c.Timeout, time.Now()
 	if !c.quick {
@@ -47,10 +49,12 @@ func (c *cluster) Discover(ctx context.Context, known []tracking.Node) (tracking
 	return view, err
 }
 
-// discover asks nodes until one knows slots with owners. The answer must name a known node, because another cluster may have got the
-// address. Only a configured address can lead to another cluster, and only if no known node answers.
+// discover asks nodes until one reports slots with owners. The answer must name a known node, because the address may
+// now belong to another cluster. An unknown cluster is accepted only at a configured address, and only if no known node
+// answers.
 //
-// It asks one node first, and twice as many after each failure, so n silent nodes cost log n timeouts. At the start it asks all at once.
+// discover asks one node first, and twice as many after each failure, so n unresponsive nodes cost log n timeouts. If
+// no node is known yet, it asks all configured addresses at once.
 func (c *cluster) discover(ctx context.Context, known []tracking.Node, timeout time.Duration) (tracking.Topology, error) {
 	var failures []error
 	var recreated tracking.Topology
@@ -118,7 +122,8 @@ func distinct(first, second []string) []string {
 	})
 }
 
-// NewUnknown returns a source for one address that has not answered yet. Its first reply decides between Name and Cluster.
+// NewUnknown returns a source for one address that has not answered yet. Its first reply shows whether the address is a
+// single server or a cluster node.
 func NewUnknown(options Options) Source { return &unknown{cluster: cluster{Options: options}} }
 
 type unknown struct {
@@ -143,7 +148,8 @@ func (u *unknown) Discover(ctx context.Context, known []tracking.Node) (tracking
 	return single(u.Redis.InitAddress[0], NamedReplicas(u.Redis)), nil
 }
 
-// isSingleServer reports whether a failed query shows a server outside a cluster. Without RESP3, only a single server can be used.
+// isSingleServer reports whether a failed query shows that the server is not a cluster node. A server without RESP3
+// also counts, because it can be used only as a single server.
 func isSingleServer(err error) bool {
 	if failure, ok := errors.AsType[*tracking.LinkError](err); ok && failure.Step == conn.StepSlots {
 		return reply.IsRefusal(err)

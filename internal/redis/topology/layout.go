@@ -2,7 +2,8 @@ package topology
 
 import "slices"
 
-// A Layout says which primaries hold the keys of each slot. Relays store it as JSON.
+// A Layout says which primaries hold the keys of each slot. The outbox relay stores it as JSON, to resume the deletion
+// of a prefix.
 type Layout struct {
 	Holders []Holder `json:"holders"`
 	Unknown SlotSet  `json:"unknown"` // the slots that may have keys on a server that has not answered
@@ -10,20 +11,23 @@ type Layout struct {
 
 // A Holder is a primary that may hold keys. Outside a cluster it owns all slots.
 type Holder struct {
-	Process  string  `json:"process"`         // changes with a restart
+	Process  string  `json:"process"`         // identifies the server process, usually by its run ID
 	Epoch    string  `json:"epoch,omitempty"` // the node's configuration epoch
 	Owned    SlotSet `json:"owned"`
 	Imported SlotSet `json:"imported"` // the slots whose keys are migrating to it
 }
 
-// Moved returns the slots whose keys may have moved between two layouts, other than from an owner to an importer that both name.
+// Moved returns the slots whose keys may have changed servers between two layouts. It leaves out a migration that both
+// layouts show, because a scan of the owner and then the importer covers that.
 func (l *Layout) Moved(later *Layout) *SlotSet {
 	moved := l.Unknown
 	moved.Merge(&later.Unknown)
 	for _, pair := range [][2]*Layout{{l, later}, {later, l}} {
 		for _, h := range pair[0].Holders {
 			other, found := pair[1].Holder(h.Process)
-			if found && other.Epoch != h.Epoch { // an import has ended, so any slot may have left its owner and returned
+			// A new configuration epoch means that an import has ended, so any slot may have left its owner and
+			// returned.
+			if found && other.Epoch != h.Epoch {
 				return AllSlots()
 			}
 			moved.Merge(h.Owned.Without(&other.Owned))
@@ -33,7 +37,7 @@ func (l *Layout) Moved(later *Layout) *SlotSet {
 	return &moved
 }
 
-// Holder returns the holder with a process, or one without slots.
+// Holder returns the holder with the given Process. If there is none, it returns a Holder without slots.
 func (l *Layout) Holder(process string) (h Holder, found bool) {
 	if i := slices.IndexFunc(l.Holders, func(h Holder) bool { return h.Process == process }); i >= 0 {
 		return l.Holders[i], true

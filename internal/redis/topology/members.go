@@ -28,7 +28,8 @@ func Nodes(view tracking.Topology) (nodes []tracking.Node) {
 	return nodes
 }
 
-// sameCluster reports whether a view has one of the known nodes. A cluster has no identity but the random IDs of its nodes.
+// sameCluster reports whether a view has one of the known nodes. A cluster has no identity but the random IDs of its
+// nodes.
 func sameCluster(view tracking.Topology, known []tracking.Node) bool {
 	return slices.ContainsFunc(Nodes(view), func(node tracking.Node) bool {
 		return slices.ContainsFunc(known, func(other tracking.Node) bool { return other.ID == node.ID })
@@ -39,8 +40,9 @@ func errStranger(address string) error {
 	return fmt.Errorf("the server at %s is no longer a node of this cluster: %w", address, conn.ErrWrongServer)
 }
 
-// CheckMember returns an error unless an address leads to the cluster of the known nodes. Another deployment may have got the address
-// of a node that has failed or was removed. A refusal of the credentials is left to the caller's own connection, which gets it too.
+// CheckMember returns an error unless an address leads to the cluster of the known nodes. Another deployment may have
+// got the address of a node that has failed or was removed. CheckMember ignores refused credentials, because the
+// caller's own connection gets the same error.
 func CheckMember(ctx context.Context, options Options, address string, known []tracking.Node) error {
 	view, err := options.askTopology(ctx, address)
 	failure, _ := errors.AsType[*tracking.LinkError](err)
@@ -53,10 +55,11 @@ func CheckMember(ctx context.Context, options Options, address string, known []t
 	return err
 }
 
-// CheckingDials returns an option whose connections must pass a check of their address. rueidis's cluster client believes whatever
-// answers at an address that it has ever been given.
+// CheckingDials returns an option whose connections must pass a check of their address. Without the check, rueidis's
+// cluster client trusts any server at an address that it has ever seen, even one of another cluster.
 //
-// It also dials its own machine after a redirection that names only a port. Such nodes share a host, so the first address supplies it.
+// After a redirection that names only a port, rueidis would dial the local machine. Nodes that redirect in this way
+// share a host, so CheckingDials uses the host of the first configured address.
 func CheckingDials(option rueidis.ClientOption, check func(ctx context.Context, address string) error) rueidis.ClientOption {
 	base, first := option, option.InitAddress[0] // ShuffleInit reorders the addresses
 	option.DialFn = nil
@@ -69,7 +72,8 @@ func CheckingDials(option rueidis.ClientOption, check func(ctx context.Context, 
 		if err != nil {
 			return nil, err
 		}
-		if err := check(ctx, address); err != nil { // after the dial, so that no stranger can arrive in between
+		// Check after the dial. Otherwise another server could take the address between the check and the dial.
+		if err := check(ctx, address); err != nil {
 			_ = raw.Close()
 			return nil, &conn.DialError{Cause: err}
 		}

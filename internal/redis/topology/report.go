@@ -18,11 +18,12 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A Report is what a cluster node says about the place of keys. Unlike a tracking.Topology, it includes migrations.
+// A Report is one cluster node's view of which nodes hold the keys of each slot. Unlike a tracking.Topology, it
+// includes migrations.
 type Report struct {
-	Holder            // the node itself, without its Process
-	Owners  Placement // of all slots, as the node sees it
-	Targets Placement // of the migrations from the node; one that only a redirection has named has no ID
+	Holder            // the reporting node; the caller fills in Process
+	Owners  Placement // the owners of all slots, as the node sees them
+	Targets Placement // the targets of the node's migrations; a target known only from ASK has no ID
 }
 
 // A Placement assigns slots to nodes.
@@ -51,7 +52,7 @@ const (
 
 func parseNodes(text string, asked tracking.Node) (*Report, error) {
 	lines := make(map[string][]string)
-	for line := range strings.Lines(strings.TrimPrefix(text, "txt:")) { // RESP3 names the format of a verbatim string
+	for line := range strings.Lines(strings.TrimPrefix(text, "txt:")) { // RESP3 prefixes verbatim strings with txt:
 		if fields := strings.Fields(line); len(fields) >= firstSlotField {
 			lines[fields[idField]] = fields
 		}
@@ -66,7 +67,7 @@ func parseNodes(text string, asked tracking.Node) (*Report, error) {
 			return tracking.Node{ID: id}
 		}
 		address, name := endpoints(lines[id][addressField])
-		if ownName == asked.Address { // the cluster prefers host names
+		if ownName == asked.Address { // the node was reached by host name, so use names for the others too
 			address = cmp.Or(name, address)
 		}
 		return tracking.Node{ID: id, Address: address}
@@ -115,7 +116,7 @@ func endpoints(field string) (byIP, byName string) {
 	return byIP, byName
 }
 
-// cutPort splits an address as a cluster spells it, with no brackets around an IPv6 address.
+// cutPort splits an address from a cluster's reply, which has no brackets around an IPv6 host.
 func cutPort(address string) (host, port string) {
 	colon := strings.LastIndexByte(address, ':')
 	return strings.Trim(address[:max(colon, 0)], "[]"), address[colon+1:]
@@ -129,9 +130,9 @@ func AskTarget(ask error, from tracking.Node) string {
 	return net.JoinHostPort(cmp.Or(host, ownHost), port)
 }
 
-// ProbeSlots is AskNodes for a user who may not run CLUSTER NODES. It unlinks a key that does not exist in each of the node's slots,
-// because a migrating slot redirects that to its target. The keys begin with unused. The report has no epoch, and is empty
-// unless the node owns slots.
+// ProbeSlots is AskNodes for a user who may not run CLUSTER NODES. It sends UNLINK for a nonexistent key in each of the
+// node's slots, because a migrating slot answers with ASK and its target. The keys begin with unused. The report has no
+// epoch, and is empty unless the node owns slots.
 func ProbeSlots(ctx context.Context, redis rueidis.Client, node tracking.Node, unused string) (*Report, error) {
 	answer, err := redis.Do(ctx, redis.B().ClusterSlots().Build()).ToAny()
 	if err != nil {
@@ -140,7 +141,7 @@ func ProbeSlots(ctx context.Context, redis rueidis.Client, node tracking.Node, u
 	ranges, err := resp.ParseSlots(answer, node.Address)
 	r := &Report{Owners: Placement{}, Targets: Placement{}}
 	if !slices.ContainsFunc(ranges, func(slots resp.SlotRange) bool { return slots.Primary.ID == node.ID }) {
-		return r, err // it may belong to another cluster
+		return r, err // the node owns no slots, or the address now belongs to another cluster
 	}
 	var probed []int
 	var commands rueidis.Commands

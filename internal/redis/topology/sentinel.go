@@ -21,11 +21,13 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// stragglerWait is how long Discover waits for the rest after a majority has answered. The sentinel with the newest epoch may answer last.
+// stragglerWait is how long Discover waits for the other sentinels after a majority has answered. The sentinel with the
+// newest configuration epoch may answer last.
 const stragglerWait = 50 * time.Millisecond
 
-// sentinels asks all sentinels of the group at once, and believes the highest configuration epoch. One sentinel is enough, because the
-// others learn of a failover seconds after its leader. A sentinel that was cut off cannot overrule one that was not.
+// sentinels is the Source for Redis Sentinel. It asks all sentinels at once, and follows the answer with the highest
+// configuration epoch. It needs no majority, because the other sentinels learn of a failover seconds after the one that
+// led it. A sentinel that was cut off has a lower epoch, and so cannot overrule the others.
 type sentinels struct {
 	Options
 	dialer sentinelDialer
@@ -43,7 +45,7 @@ type sentinel struct {
 	address    string
 	configured bool
 	subscribed atomic.Bool
-	responsive atomic.Bool // it has answered its last query
+	responsive atomic.Bool // the sentinel has answered its last query
 
 	mu     sync.Mutex // held during a query
 	client rueidis.Client
@@ -63,7 +65,8 @@ func NewSentinel(options Options) Source {
 
 func (s *sentinels) Kind() Kind { return Sentinel }
 
-// RedirectorOption lists the sentinels that have answered first, because rueidis waits for each silent one in turn.
+// RedirectorOption implements Source. It puts the sentinels that have answered first in the list, because rueidis waits
+// for each unresponsive sentinel in turn.
 func (s *sentinels) RedirectorOption([]string) rueidis.ClientOption {
 	option := withoutReplicas(s.Redis)
 	option.InitAddress, option.ShuffleInit = distinct(s.answered, s.Redis.InitAddress), false
@@ -84,7 +87,8 @@ func (s *sentinels) Discover(ctx context.Context, _ []tracking.Node) (tracking.T
 	return single(s.group.current.primary, s.group.current.replicas), nil
 }
 
-// followPeers adds the group's new peers, and disconnects from its former ones.
+// followPeers starts to query the sentinels that the trusted ones have newly named, and disconnects from those that are
+// no longer named.
 func (s *sentinels) followPeers() {
 	for peer := range s.group.peers {
 		if s.known[peer.Address] == nil {
@@ -99,8 +103,9 @@ func (s *sentinels) followPeers() {
 	}
 }
 
-// queryAll returns the answers that the group believes. It waits for a majority of the sentinels that answered last time, so neither
-// departed peers nor a minority that hangs delay it. The other queries go on, which tells the next round whom to wait for.
+// queryAll asks all known sentinels, and returns the answers of the trusted ones. It waits only for a majority of the
+// sentinels that answered last time, so neither departed sentinels nor a hanging minority delay it. The other queries
+// go on in the background, and their results decide whom the next round waits for.
 func (s *sentinels) queryAll(ctx context.Context) (views []sentinelView, failures []error) {
 	type answer struct {
 		view sentinelView
@@ -178,7 +183,7 @@ func (s *sentinels) query(ctx context.Context, one *sentinel) (sentinelView, err
 	address, err := results[0].AsStrSlice()
 	switch missing := rueidis.IsRedisNil(err); {
 	case !one.configured && (missing || reply.Is(err, reply.UnknownCommand)):
-		return sentinelView{}, errOtherSentinel // the options are not to blame
+		return sentinelView{}, errOtherSentinel // a discovered address now leads elsewhere; the options are fine
 	case missing:
 		return sentinelView{}, errUnknownMaster
 	case reply.Is(err, reply.UnknownCommand):
@@ -228,7 +233,8 @@ func healthyReplicas(answer rueidis.RedisResult) (nodes []tracking.Node, err err
 	return nodes, err
 }
 
-// subscribe listens for failovers, unless it does already. Announcements are lost with a connection, so the sentinels are also polled.
+// subscribe subscribes to a sentinel's +switch-master channel, unless it already has. Messages are lost when the
+// connection breaks, so the sentinels are also polled.
 func (s *sentinels) subscribe(one *sentinel) {
 	if client := one.client; one.subscribed.CompareAndSwap(false, true) {
 		s.running.Go(func() {

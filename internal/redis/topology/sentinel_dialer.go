@@ -12,14 +12,15 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// A sentinelDialer lets rueidis's sentinel client reach no primary but the current one. That client finds the primary by itself.
+// A sentinelDialer keeps rueidis's Sentinel client from reaching any primary but the current one. That client finds the
+// primary by itself, and has two weaknesses:
 //
-//   - It may learn of a failover late, and until then dials the old address without checking the role. A primary that was killed may be back
-//     there, with old data. So dials for a former primary go to the current one.
-//   - It believes every sentinel that it has ever heard of, whose address may now be another deployment's. So dials for any other
-//     server fail, and the client asks its next sentinel.
+//   - It may learn of a failover late, and until then dials the old address without checking the role. A restarted
+//     primary may be back there, with old data. So dials for a former primary go to the current one.
+//   - It trusts every sentinel that it has ever heard of, whose address may now belong to another deployment. So dials
+//     for any other server fail, and the client asks its next sentinel.
 type sentinelDialer struct {
-	doubt func() // the client may know of a failover first
+	doubt func() // refreshes the topology after a dial for an unknown primary, which may be a new one
 
 	mu      sync.Mutex
 	primary string
@@ -54,7 +55,7 @@ func (s *sentinelDialer) setPrimary(primary string) {
 	delete(s.former, primary)
 	for c := range s.open {
 		if s.former[c.address] {
-			_ = c.Conn.Close() // rueidis closes it again
+			_ = c.Conn.Close() // rueidis later calls c.Close, which removes c from open
 		}
 	}
 }
@@ -81,7 +82,7 @@ func (s *sentinelDialer) wrap(option rueidis.ClientOption) rueidis.ClientOption 
 			return nil, err
 		}
 		if plain, ok := raw.(*net.TCPConn); ok && base.DisableTCPNoDelay {
-			_ = plain.SetNoDelay(false) // rueidis does it only with a connection whose type it knows
+			_ = plain.SetNoDelay(false) // rueidis would not recognize the wrapped connection as TCP
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()

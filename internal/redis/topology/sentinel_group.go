@@ -11,11 +11,13 @@ import (
 )
 
 const (
-	// epochExpiry is how long an old answer outranks a majority with a lower epoch. Sentinels that were set up anew count from 0.
-	// They learn of a failover from each other within seconds.
+	// epochExpiry is how long a configuration epoch that no sentinel reports any more outranks a majority with a lower
+	// one. Recreated sentinels count from 0 again, so the old epoch must expire. Sentinels that merely lag catch up
+	// within seconds.
 	epochExpiry = 15 * time.Second
 
-	// helloWait is how long a sentinel that has just started needs to hear from the others, which announce themselves every 2 s.
+	// helloWait is how long a sentinel that has just started needs to hear from the others, which announce themselves
+	// every 2 s.
 	helloWait = 4 * time.Second
 )
 
@@ -30,22 +32,24 @@ type sentinelView struct {
 	peers       []tracking.Node // the other sentinels, including departed ones
 }
 
-// knows reports whether a run ID is that of the sentinel or of one of its peers.
+// knows reports whether a node's run ID is that of the answering sentinel, or of another sentinel that it lists.
 func (v sentinelView) knows(node tracking.Node) bool {
 	return node.ID != "" && (node.ID == v.self.ID || slices.ContainsFunc(v.peers, func(peer tracking.Node) bool { return peer.ID == node.ID }))
 }
 
-// A sentinelGroup decides which sentinels to believe, and which primary they name.
+// A sentinelGroup decides which sentinels to trust, and which primary they name.
 //
-// It believes the sentinels at the configured addresses, and the peers that these name. Sentinels never forget a peer that has left, and
-// another deployment may get its address. So a peer must also have the run ID under which it was named.
+// It trusts the sentinels at the configured addresses, and the other sentinels (peers) that those list. Sentinels never
+// forget a peer that has left, and another deployment may get its address. So a peer must also have the run ID under
+// which it was listed.
 type sentinelGroup struct {
 	peers     map[tracking.Node]bool
 	current   sentinelView
 	confirmed time.Time // when a sentinel last reported the epoch of current, or a higher one
 }
 
-// believes reports whether an answer is from a sentinel of this deployment. One that hides its run ID must know another that is named.
+// believes reports whether an answer comes from a sentinel of this deployment. A sentinel whose run ID cannot be read
+// is trusted if it lists a known peer.
 func (g *sentinelGroup) believes(view sentinelView) bool {
 	if view.configured || view.self.ID != "" {
 		return view.configured || g.peers[view.self]
@@ -53,17 +57,17 @@ func (g *sentinelGroup) believes(view sentinelView) bool {
 	return slices.ContainsFunc(slices.Collect(maps.Keys(g.peers)), view.knows)
 }
 
-// hasPeerAt reports whether a peer with an address is named.
+// hasPeerAt reports whether a trusted sentinel has listed a peer at an address.
 func (g *sentinelGroup) hasPeerAt(address string) bool {
 	return slices.ContainsFunc(slices.Collect(maps.Keys(g.peers)), func(peer tracking.Node) bool { return peer.Address == address })
 }
 
-// update takes the believed answers of a round, of which there is at least one.
+// update chooses the current primary from one round of trusted answers. There must be at least one answer.
 func (g *sentinelGroup) update(views []sentinelView, now time.Time) {
 	if g.updatePeers(views) {
 		views = lists.Filter(views, g.believes)
 	}
-	rank := func(view sentinelView) (n int) { // equal epochs name different primaries only in different groups
+	rank := func(view sentinelView) (n int) { // breaks a tie of epochs, which only separate groups can have
 		if view.configured {
 			n += 2
 		}
@@ -85,7 +89,8 @@ func (g *sentinelGroup) update(views []sentinelView, now time.Time) {
 	}
 }
 
-// updatePeers keeps the peers that the configured sentinels name, and reports whether one of those has answered. If not, the peers name each other.
+// updatePeers replaces the known peers with those that the configured sentinels list, and reports whether a configured
+// sentinel has answered. If none has, it uses the lists of the peers themselves.
 func (g *sentinelGroup) updatePeers(views []sentinelView) (configured bool) {
 	configured = slices.ContainsFunc(views, func(view sentinelView) bool { return view.configured })
 	named := make(map[tracking.Node]bool)
@@ -97,7 +102,7 @@ func (g *sentinelGroup) updatePeers(views []sentinelView) (configured bool) {
 			named[peer] = true
 		}
 		for peer := range g.peers {
-			if !configured && peer.Address == view.self.Address { // no sentinel names itself
+			if !configured && peer.Address == view.self.Address { // keep the answering peer, which does not list itself
 				named[peer] = true
 			}
 		}

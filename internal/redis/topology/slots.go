@@ -47,7 +47,7 @@ func (s *SlotSet) Contains(other *SlotSet) bool {
 // Empty reports whether the set has no slot.
 func (s *SlotSet) Empty() bool { return *s == SlotSet{} }
 
-// Without returns the slots that another set lacks.
+// Without returns a new set with the slots of s that are not in other.
 func (s *SlotSet) Without(other *SlotSet) *SlotSet {
 	rest := *s
 	for i, word := range other {
@@ -95,7 +95,7 @@ func AskSlots(ctx context.Context, redis rueidis.Client, node tracking.Node) (*S
 	return owned, err
 }
 
-// StableSlots asks one cluster node for the slots that it owns and that do not migrate. The zero value is ready.
+// StableSlots asks one cluster node for the slots that it owns and that are not migrating. The zero value is ready.
 type StableSlots struct{ nodesRefused atomic.Bool }
 
 // Ask returns the stable slots. Once the node has refused CLUSTER NODES, all its slots count as stable.

@@ -15,9 +15,11 @@ import (
 
 // A Source knows the primaries of one deployment. One goroutine at a time may call it.
 type Source interface {
-	// Discover returns the owners of the slots. Outside a cluster, one primary owns all slots. A cluster is asked at the known nodes first.
+	// Discover returns the owners of the slots. Outside a cluster, one primary owns all slots. A cluster is asked at
+	// the known nodes first.
 	Discover(ctx context.Context, known []tracking.Node) (tracking.Topology, error)
-	// RedirectorOption configures a client that finds a key's server by itself, given the addresses of reachable primaries.
+	// RedirectorOption configures a client that finds a key's server by itself, given the addresses of reachable
+	// primaries.
 	RedirectorOption(reachable []string) rueidis.ClientOption
 	Kind() Kind
 	Close()
@@ -30,7 +32,8 @@ type Options struct {
 	Replicas bool          // sentinels are asked for the replicas too
 	Changed  func()        // called when a sentinel announces a failover; it must not block
 
-	// Bus makes RESP3 and the permissions for CLUSTER SLOTS and SENTINEL MASTER optional, as they are for rueidis. A cache needs them.
+	// Bus means that the client needs no tracking. RESP3 and the permissions for CLUSTER SLOTS and SENTINEL MASTER are
+	// then optional, as they are for rueidis.
 	Bus bool
 }
 
@@ -48,7 +51,7 @@ const (
 // RefreshInterval is how often to call Discover while nothing happens.
 func (k Kind) RefreshInterval() time.Duration {
 	if k == Sentinel {
-		return time.Second // a replaced primary may not know that, so its tracking connection reports nothing
+		return time.Second // a replaced primary may not know it, so its tracking connection shows nothing
 	}
 	return 10 * time.Second // tracking connections report changes sooner
 }
@@ -59,7 +62,8 @@ func ServerOption(option rueidis.ClientOption, address string) rueidis.ClientOpt
 	return withoutReplicas(option)
 }
 
-// withoutReplicas hides the replicas from rueidis, which would read them without knowing their lag.
+// withoutReplicas removes the replica settings from an option. rueidis would otherwise read replicas without knowing
+// their lag.
 func withoutReplicas(option rueidis.ClientOption) rueidis.ClientOption {
 	option.ReadNodeSelector, option.EnableReplicaAZInfo, option.Standalone = nil, false, rueidis.StandaloneOption{}
 	return option
