@@ -9,8 +9,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// buffersDisplaceData reports whether client buffers take a fifth of a nearly full server, which is twice the
-// recommended limit. Pushes for frozen nodes pile up there, and each eviction that they cause adds another push.
+// buffersDisplaceData reports whether client buffers take a fifth of a nearly full server's memory, which is twice the
+// recommended limit. Pushes pile up in those buffers when a node's process is paused. Redis then evicts keys, and each
+// eviction adds another push.
 func buffersDisplaceData(memory reply.Info) bool {
 	limit := memory.Int("maxmemory")
 	return limit > 0 && memory.Int("mem_clients_normal") >= limit/5 && memory.Int("used_memory") >= limit/10*9

@@ -10,17 +10,17 @@ import (
 )
 
 const (
-	policyTTL     = 15 * time.Second
-	refusalTTL    = 10 * time.Minute       // of the policy after a refused INFO or TOUCH
-	policyRetry   = 500 * time.Millisecond // while a server has never answered
-	fleetQueryGap = 20 * time.Millisecond  // between two queries of all nodes that follow replicas, which may be thousands
-	assumedNodes  = 10                     // if the server refuses INFO
+	policyTTL     = 15 * time.Second       // how long a server's Policy is cached
+	refusalTTL    = 10 * time.Minute       // replaces policyTTL after a refused INFO or TOUCH
+	policyRetry   = 500 * time.Millisecond // between queries while a server has never answered
+	fleetQueryGap = 20 * time.Millisecond  // with FollowReplicas: between two INFO queries of the whole fleet
+	assumedNodes  = 10                     // the assumed size of the fleet if the server refuses INFO
 )
 
-// A Policy is how a server evicts, and how many nodes use it.
+// A Policy is a server's eviction policy, and the number of nodes that use the server.
 type Policy struct {
 	Nodes   int
-	ByUse   bool   // LRU or LFU
+	ByUse   bool   // the server evicts by LRU or LFU, so it needs TOUCH
 	name    string // maxmemory-policy; empty if it is unknown, or there is no maxmemory
 	expires time.Time
 	crowded bool // client buffers displace data: see buffersDisplaceData
@@ -34,14 +34,16 @@ func AskPolicy(ctx context.Context, s *servers.Server) (policy Policy, ok bool) 
 	results := redis.DoMulti(ctx, redis.B().Info().Section("memory").Build(), redis.B().Info().Section("clients").Build())
 	memory, err := results[0].ToString()
 	clients, _ := results[1].ToString()
-	if reply.IsError(err) { // a needless TOUCH is better than a missing one
+	if reply.IsError(err) { // assume LRU: a needless TOUCH is better than a missing one
 		return Policy{ByUse: true, Nodes: assumedNodes, expires: now.Add(refusalTTL)}, true
 	} else if err != nil {
 		return Policy{}, false
 	}
 	info := reply.Info(memory + "\n" + strings.TrimPrefix(clients, "txt:"))
 	nodes, ttl, name := info.Int("tracking_clients"), policyTTL, info.Field("maxmemory_policy")
-	if s.MayFollowReplica() { // such nodes track elsewhere; each has several connections, so this count is too high rather than too low
+	if s.MayFollowReplica() {
+		// With FollowReplicas, the nodes track at replicas, so tracking_clients misses them. Each node has several
+		// connections, so this count errs on the high side, which only makes TOUCH rarer.
 		nodes = info.Int("connected_clients")
 		ttl = max(ttl, time.Duration(nodes)*fleetQueryGap)
 	}
@@ -52,7 +54,8 @@ func AskPolicy(ctx context.Context, s *servers.Server) (policy Policy, ok bool) 
 	return Policy{ByUse: byUse, Nodes: int(max(nodes, 1)), name: name, expires: now.Add(ttl), crowded: buffersDisplaceData(info)}, true
 }
 
-// refreshPolicies replaces expired policies. It returns the most nodes of any server that evicts by use, and when to call it again.
+// refreshPolicies asks the servers whose Policy has expired. It also returns the largest number of nodes on any server
+// that evicts by LRU or LFU, and when to call again.
 func refreshPolicies(ctx context.Context, all []*servers.Server, old map[*servers.Server]*Policy) (policies map[*servers.Server]*Policy, nodes int, again time.Duration) {
 	policies, again = make(map[*servers.Server]*Policy, len(all)), policyTTL
 	for _, s := range all {

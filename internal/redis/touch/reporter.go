@@ -1,4 +1,5 @@
-// Package touch sends TOUCH for the keys that L1 answers. Redis does not see those reads, so under LRU or LFU it would evict the hottest keys first.
+// Package touch sends TOUCH for the keys that L1 answers. Redis does not see those reads, so under LRU or LFU it would
+// evict the hottest keys first.
 package touch
 
 import (
@@ -18,20 +19,21 @@ import (
 )
 
 const (
-	fleetInterval = 125 * time.Millisecond // between two rounds of all nodes together; Redis's LRU clock ticks once a second
-	maxInterval   = time.Minute            // between two rounds of one node
-	maxKeys       = 512                    // in one round; if more keys are read, each is reported less often
-	maxBytes      = 64 << 10               // in one round
-	maxGap        = 256                    // rounds between two reports of a key
+	fleetInterval = 125 * time.Millisecond // between two rounds in the whole fleet; the LRU clock ticks every second
+	maxInterval   = time.Minute            // the longest time between two rounds of one node
+	maxKeys       = 512                    // per round; if more keys are read, each is reported less often
+	maxBytes      = 64 << 10               // of the keys in one round
+	maxGap        = 256                    // the most rounds between two reports of a key
 )
 
-// A Reporter collects hits and reports them in rounds. The nodes share the work: the more there are, the longer a round takes.
+// A Reporter collects the keys of L1 hits, and sends them to Redis with TOUCH in periodic rounds. The nodes share the
+// work: the more nodes there are, the longer each waits between its rounds.
 //
-// An entry of L1 stores the round in which Redis last saw its key. The first hit some rounds later queues the key. So a hit costs one comparison,
-// and the hottest keys are queued first.
+// An entry of L1 stores the round in which Redis last saw its key. The first hit some rounds later queues the key. So a
+// hit costs one comparison, and the hottest keys are queued first.
 type Reporter struct {
-	due atomic.Uint32 // keys that Redis last saw before this round are queued; every hit reads it
-	_   [60]byte      // the fields below get another cache line
+	due atomic.Uint32 // a hit queues its key if Redis last saw the key before this round
+	_   [60]byte      // padding: every hit reads due, so it gets its own cache line
 
 	round atomic.Uint32 // written under the lock
 
@@ -40,7 +42,7 @@ type Reporter struct {
 	keys  []string
 	bytes int
 
-	evictions atomic.Pointer[map[*servers.Server]string] // see Eviction
+	evictions atomic.Pointer[map[*servers.Server]string] // each server's maxmemory-policy, for Eviction
 
 	touched, commands, refused atomic.Uint64
 }
@@ -48,7 +50,7 @@ type Reporter struct {
 // NewReporter returns a Reporter that wants no hits until Run is called.
 func NewReporter() *Reporter {
 	r := &Reporter{gap: 1}
-	r.round.Store(maxGap) // so that due is never 0 by accident
+	r.round.Store(maxGap) // keeps due above 0, because a due of 0 turns queuing off
 	return r
 }
 
@@ -58,12 +60,12 @@ func (r *Reporter) Wants(lastTouch *uint32) bool { return atomic.LoadUint32(last
 // Round returns the round to store in an entry that was just read from Redis.
 func (r *Reporter) Round() uint32 { return r.round.Load() }
 
-// Queue adds the key prefix+key to the round.
+// Queue adds the key prefix+key to the next TOUCH, and records the current round in lastTouch.
 func (r *Reporter) Queue(prefix, key string, lastTouch *uint32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.Wants(lastTouch) {
-		return // another reader was faster
+		return // another reader has queued the key, or the round is full
 	}
 	atomic.StoreUint32(lastTouch, r.round.Load())
 	if size := len(prefix) + len(key); size <= maxBytes {
@@ -99,7 +101,7 @@ func (r *Reporter) suspend() {
 	r.keys, r.bytes = nil, 0
 }
 
-// Run reports to the servers that evict by use, until ctx ends.
+// Run sends TOUCH to the servers that evict by LRU or LFU, until ctx ends.
 func (r *Reporter) Run(ctx context.Context, pool *servers.Pool) {
 	var policies map[*servers.Server]*Policy
 	for wait := fleetInterval; background.Pause(ctx, wait) == nil; {
@@ -131,7 +133,8 @@ func (r *Reporter) publish(policies map[*servers.Server]*Policy) {
 	r.evictions.Store(&names)
 }
 
-// Eviction returns the maxmemory-policy that Run has last read from a server. It is empty if that is unknown, or there is no maxmemory.
+// Eviction returns the maxmemory-policy that Run has last read from a server. It is empty if that is unknown, or there
+// is no maxmemory.
 func (r *Reporter) Eviction(s *servers.Server) string {
 	if names := r.evictions.Load(); names != nil {
 		return (*names)[s]
@@ -139,7 +142,8 @@ func (r *Reporter) Eviction(s *servers.Server) string {
 	return ""
 }
 
-// touch reports false if the server does not allow TOUCH. TOUCH causes no invalidation. A failure is not retried: keys that are still read are queued again.
+// touch sends TOUCH for keys, and returns false if the server does not allow the command. TOUCH causes no invalidation.
+// A failure is not retried, because keys that are still being read are queued again.
 func (r *Reporter) touch(ctx context.Context, c *send.Client, keys []string) (allowed bool) {
 	ctx, cancel := context.WithTimeout(ctx, c.RemoteTimeout)
 	defer cancel()
@@ -169,7 +173,7 @@ func (r *Reporter) touch(ctx context.Context, c *send.Client, keys []string) (al
 	return true
 }
 
-// Counts are the keys that were reported, the commands that took, and the commands that Redis refused.
+// Counts holds the number of keys reported with TOUCH, of TOUCH commands sent, and of commands that Redis refused.
 type Counts struct{ Keys, Commands, Refused uint64 }
 
 // Counts returns the totals since the client was opened.
