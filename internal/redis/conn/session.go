@@ -48,7 +48,7 @@ func ShareCredentials(option rueidis.ClientOption, renewal Renewal) rueidis.Clie
 		if s := sessionOf(about.Address); s != nil {
 			return s.credentials()
 		}
-		return all.ask(about) // the dial function was replaced
+		return all.ask(about) // no session: other code has replaced the dial function
 	}
 	return option
 }
