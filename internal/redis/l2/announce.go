@@ -204,7 +204,7 @@ func (b onBus) publishPending(ctx context.Context) (progress bool, blocked, err 
 		}
 	}
 	if errors.Is(err, broadcast.ErrClosed) {
-		blocked = err // permanent, so Close must not wait
+		blocked = err // a closed bus never recovers, so Close must not wait for it
 	}
 	return progress, blocked, err
 }

@@ -167,7 +167,7 @@ func (ls *Leases) replace(ctx context.Context, p Replacement, tombstone []string
 	}
 	if err != nil {
 		dropMarkers(err)
-	} else if replaced && ttl > 0 { // the script has run SET
+	} else if replaced && ttl > 0 { // the script has run SET, which shows that Redis accepts writes
 		ls.store.recordWritten(ctx, key)
 	}
 	return replaced, err

@@ -126,7 +126,7 @@ const (
 	maxMarkers = 10_000 // the limit of queued markers; further markers are left to expire
 
 	maxDone             = 1 << 20 // limits pendingPrefix.done; other keys are deleted before each read or write
-	deletionsAfterWrite = 2       // see QueueDelete
+	deletionsAfterWrite = 2       // the first DEL may overtake the failed write: see QueueDelete
 	markerAttempts      = 3       // how often to try removing a marker that is not found in Redis
 )
 
@@ -213,7 +213,7 @@ func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 	if p := u.keys[key]; p != nil {
 		p.version++
 		p.remaining = max(p.remaining, pending.remaining)
-		if !pending.translated { // this node's own write must be announced
+		if !pending.translated { // this node has written the key too, so it must announce the key after all
 			p.translated, p.find = false, pending.find
 		}
 	} else if p := u.covering(key); p != nil && !hidesSlot {
