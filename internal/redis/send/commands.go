@@ -38,7 +38,8 @@ func (c *Client) del(ctx context.Context, redis rueidis.Client, exclusive bool, 
 	}
 	if batcher := c.Batched(redis); batcher != redis {
 		err := batcher.Do(ctx, redis.B().Del().Key(keys...).Build()).Error()
-		needsNewPrimary := conn.Misdirected(err) || reply.IsFromReplica(err) // the batcher does not wait for one
+		// The batcher does not wait for a new primary during a failover, so resend the DEL on a client that does.
+		needsNewPrimary := conn.Misdirected(err) || reply.IsFromReplica(err)
 		if !needsNewPrimary {
 			return err
 		}

@@ -172,7 +172,7 @@ func (c *Client) fetchMerged(ctx context.Context, batch []*fetch, exclusive bool
 	switch {
 	case reply.IsNetworkError(err):
 		return err
-	case err != nil || len(values) != len(batch): // the ACL may deny a single key
+	case err != nil || len(values) != len(batch): // retry each key alone: the ACL may deny only one
 		return c.fetchEach(ctx, c.ValueReader(), batch, exclusive)
 	}
 	for i, f := range batch {

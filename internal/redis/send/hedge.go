@@ -39,7 +39,7 @@ func newHedgedRead(
 		commands[i] = commands[i].Pin()
 	}
 	h := &hedgedRead{connection: connection, before: connection.Progress(), hedgeDelay: hedgeDelay, commands: commands}
-	h.deadline, _ = ctx.Deadline() // every round trip has one
+	h.deadline, _ = ctx.Deadline() // RoundTrip always sets a deadline
 	h.waiting, h.stopWaiting = context.WithCancel(withoutLazyTimeout(ctx))
 	return h
 }
