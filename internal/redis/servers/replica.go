@@ -199,7 +199,7 @@ func (r *replicaState) CheckReplica(info string) error {
 // fence returns once the replica's watermark is since or later. The caller must have fenced the primary first. The
 // error wraps ErrBehind, or is the cause of ctx.
 func (r *replicaState) fence(ctx context.Context, since localcache.Instant) error {
-	const maxFences = 2 // one is usually enough
+	const maxFences = 2 // the replica has usually caught up after one fence
 	for fences := 0; !r.server.Shard.Live() || r.server.Shard.AsOf() < since; fences++ {
 		if fences == maxFences {
 			return replica.ErrBehind

@@ -153,7 +153,7 @@ func (s *Server) Peer() string { return s.Tracking.lastPeer() }
 // upgrade.
 type Process struct {
 	runID      string
-	connection tracking.Server // only without a run ID
+	connection tracking.Server // identifies the process if the run ID is unknown
 }
 
 // Process identifies the server's process.
