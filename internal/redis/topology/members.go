@@ -61,7 +61,7 @@ func CheckMember(ctx context.Context, options Options, address string, known []t
 // After a redirection that names only a port, rueidis would dial the local machine. Nodes that redirect in this way
 // share a host, so CheckingDials uses the host of the first configured address.
 func CheckingDials(option rueidis.ClientOption, check func(ctx context.Context, address string) error) rueidis.ClientOption {
-	base, first := option, option.InitAddress[0] // ShuffleInit reorders the addresses
+	base, first := option, option.InitAddress[0] // copied now, because ShuffleInit reorders the addresses later
 	option.DialFn = nil
 	option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
 		if host, port := cutPort(address); host == "" && port != address {

@@ -124,7 +124,7 @@ func cutPort(address string) (host, port string) {
 
 // AskTarget returns the address to which a node's ASK reply redirects.
 func AskTarget(ask error, from tracking.Node) string {
-	text, _ := reply.Text(ask) // ASK slot address
+	text, _ := reply.Text(ask) // the format is "ASK <slot> <address>"
 	host, port := cutPort(text[strings.LastIndexByte(text, ' ')+1:])
 	ownHost, _ := cutPort(from.Address)
 	return net.JoinHostPort(cmp.Or(host, ownHost), port)
