@@ -14,11 +14,25 @@ import (
 // Only the maintenance goroutine calls a store, and never while it holds [Cache.mu]. So no caller waits for ristretto's queue, no call overlaps
 // ristretto's Close, and ristretto's channels never cross the border of a synctest bubble.
 type store struct {
-	cache *ristretto.Cache[uint64, *header]
+	cache ristrettoCache
 
 	burst    int  // how many accesses ristretto buffers
 	reported int  // accesses since ristretto's goroutine last had a turn
 	closing  bool // entries that leave now are not evicted
+}
+
+// ristrettoCache is a *ristretto.Cache[uint64, *header]. Go compiles a generic type again in every package that can reach
+// it through fields. The interface keeps ristretto out of the packages that use a [Cache] or a [View].
+type ristrettoCache interface {
+	Get(key uint64) (*header, bool)
+	Set(key uint64, e *header, cost int64) bool
+	Del(key uint64)
+	IterValues(visit func(*header) (stop bool))
+	MaxCost() int64
+	RemainingCost() int64
+	UpdateMaxCost(int64)
+	Wait()
+	Close()
 }
 
 const (
