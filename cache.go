@@ -3,6 +3,7 @@ package nearcache
 import (
 	"context"
 	"errors"
+	"iter"
 	"log/slog"
 	"strings"
 	"sync/atomic"
@@ -30,12 +31,42 @@ import (
 //
 // All readers of a node share the value that Get returns. Treat what it points to as read-only, or set Config.Clone.
 type Cache[V any] struct {
-	// Go compiles the methods of Cache again for each V, in each package that uses it. So they only convert values.
-	core  cache
+	core  cacheCore
 	clone *func(V) V // nil without Config.Clone; a pointer, because a Cache must stay comparable
 }
 
-// cache is a Cache without its value type.
+// cacheCore is a Cache or a Tagged without its value type.
+//
+// It keeps the builds of users short. Go compiles the methods of Cache again for each V, in each package that uses
+// it, so those methods only convert values. Go also compiles every generic type that it can reach from a Cache through
+// fields and method signatures, even unexported ones: ristretto, sync.Map and so on. An interface ends that search,
+// as long as its methods name only plain types. Package test/codesize checks both.
+type cacheCore interface {
+	name() string
+	close(ctx context.Context) error
+
+	// get returns the record of a hit, or else a value or an error.
+	get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error)
+	getItem(ctx context.Context, key string, load readthrough.Loader, o readthrough.Options) readthrough.Result
+	getMany(ctx context.Context, keys []string, o readthrough.Options, yield readthrough.Yield) error
+	warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error
+
+	set(ctx context.Context, key string, value erased.Value, options []WriteOption) error
+	setMany(ctx context.Context, items map[string]erased.Value, options []WriteOption) error
+	update(ctx context.Context, key string, change write.Change, options []WriteOption) (erased.Value, error)
+	touch(ctx context.Context, key string, options []WriteOption) error
+
+	deleteMany(ctx context.Context, keys []string) error
+	invalidate(ctx context.Context, keys []string) error
+	clear(ctx context.Context, options BulkOptions) (removed int64, err error)
+
+	explain(ctx context.Context, key string) Explanation
+	events(ctx context.Context, buffer int) <-chan Event
+	bypass() Bypass
+	setBypass(b Bypass)
+}
+
+// cache implements cacheCore for a Cache.
 type cache struct {
 	reads  *readthrough.Pipeline
 	writes *write.Writer
@@ -45,11 +76,17 @@ type cache struct {
 // New makes a cache on a client. If the config is invalid, the error names the field, the value and the rule. New also fails if
 // another cache of the client has the same name or prefix.
 func New[V any](client *Client, config Config[V]) (*Cache[V], error) {
-	c := &Cache[V]{clone: cloneOf(config.Clone)}
-	if err := c.core.open(client, erase(config), tagRole{}); err != nil {
+	core, err := openCache(client, erase(config))
+	if err != nil {
 		return nil, err
 	}
-	return c, nil
+	return &Cache[V]{core: core, clone: cloneOf(config.Clone)}, nil
+}
+
+//go:noinline
+func openCache(client *Client, config erasedConfig) (cacheCore, error) { // inlining would show the user's compiler a cache
+	c := new(cache)
+	return c, c.open(clientOf(client), config, tagRole{})
 }
 
 // Name returns Config.Name.
@@ -66,12 +103,12 @@ func (c *cache) name() string { return c.reads.Keys.Cache }
 //
 // The cache's pending invalidations get one attempt, even if ctx has ended, for at most Options.RemoteTimeout.
 // The client goes on delivering those that are left.
-func (c *Cache[V]) Close(ctx context.Context) error {
-	return c.core.close(ctx, c.core.reads.Keys.Prefix)
-}
+func (c *Cache[V]) Close(ctx context.Context) error { return c.core.close(ctx) }
 
-// close is Close with an attempt for the pending invalidations under the prefixes.
-func (c *cache) close(ctx context.Context, prefixes ...string) error {
+func (c *cache) close(ctx context.Context) error { return c.shutDown(ctx, c.reads.Keys.Prefix) }
+
+// shutDown is Close with an attempt for the pending invalidations under the prefixes.
+func (c *cache) shutDown(ctx context.Context, prefixes ...string) error {
 	m := c.member
 	m.Set(readthrough.Closed, true)
 	m.Node.Inputs.Bypass(m.Keys.Prefix)
@@ -89,12 +126,12 @@ const emptyCacheBytes = 1500 +
 	int64(unsafe.Sizeof(readthrough.Pipeline{})+unsafe.Sizeof(member{})+unsafe.Sizeof(write.Writer{}))
 
 // open validates the config, assembles the cache and registers it with the client.
-func (c *cache) open(client *Client, config erasedConfig, role tagRole) error {
+func (c *cache) open(client *client, config erasedConfig, role tagRole) error {
 	if client == nil {
 		return errs.NilClient(config.Name)
 	}
 	config = config.withDefaults()
-	if err := config.validate(client.options); err != nil {
+	if err := validateConfig(config, client.options); err != nil {
 		return err
 	}
 	if client.options.Testing.ImitateRedis { // a refresh needs Redis, so the item expires and loads again
@@ -124,7 +161,7 @@ func (c *cache) open(client *Client, config erasedConfig, role tagRole) error {
 		n.Local.Reserve(emptyCacheBytes)
 		m.Pipeline = readthrough.New(readthrough.Config{
 			Node: n, Scope: n.NewScope(config.Name), Keys: keys, Describe: describeFailure, Errors: m.absence,
-			Values: config.values, Codec: config.codec(keys, client.options), Expiry: config.expiry(keys),
+			Values: config.values, Codec: codecOf(config, keys, client.options), Expiry: config.expiry(keys),
 			Load: config.loader, LoadMany: config.safeLoadMany(),
 			LoadTimeout: config.LoadTimeout, SoftTimeout: config.FailSafe.SoftTimeout, SourceLag: config.SourceLag,
 			MaxConcurrentLoads: config.MaxConcurrentLoads, TraceKeys: client.options.TraceKeys,
@@ -187,7 +224,7 @@ type member struct {
 }
 
 // attach creates the features that the config asks for.
-func (m *member) attach(client *Client, config erasedConfig, role tagRole) {
+func (m *member) attach(client *client, config erasedConfig, role tagRole) {
 	m.feed.keys, m.feed.node, m.feed.switches = m.Keys, m.Node, &m.Switches
 	m.feed.itemPrefix, m.feed.ofTags = m.Keys.Prefix, role.generations
 	if role.items != nil {

@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/audit"
@@ -26,7 +29,36 @@ import (
 
 // A Client is one node of a fleet. [Open] one per process and Redis. All caches made with [New] share its connections, its L1
 // budget and its telemetry. All methods may be called from any goroutine.
-type Client struct {
+type Client struct{ core clientCore }
+
+// clientCore hides the types behind a Client from the user's compiler: see cacheCore.
+type clientCore interface {
+	Close(ctx context.Context) error
+	Fence(ctx context.Context) error
+	Flush(ctx context.Context) error
+	Forget(ctx context.Context, keys ...string) error
+	Health() Health
+	HealthHandler() http.Handler
+	Invalidate(ctx context.Context, keys ...string) error
+	InvalidatePrefix(ctx context.Context, prefix string) error
+	MaxStaleness() time.Duration
+	Rueidis() (rueidis.Client, error)
+	SetBypass(ctx context.Context, cache string, b Bypass) error
+	SetUntracked(prefixes ...string) error
+	Stats() Stats
+}
+
+// clientOf returns the implementation of a Client, or nil for nil.
+func clientOf(c *Client) *client {
+	if c == nil {
+		return nil
+	}
+	return c.core.(*client)
+}
+
+// client implements clientCore.
+type client struct {
+	public   *Client
 	node     *node.Node
 	options  Options
 	verifier *audit.Verifier // nil without Options.Verify
@@ -57,13 +89,15 @@ func open(ctx context.Context, options Options, dropIn bool) (*Client, error) {
 	if slices.Contains(options.Prefixes, AllKeys) {
 		options.Prefixes = []string{""} // every key begins with it
 	}
-	config := options.nodeConfig()
+	config := nodeConfig(options)
 	config.Servers.PromptStart = dropIn // the plain client reads during a write pause
 	n, err := node.Open(ctx, config)
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{node: n, options: options, disableRetry: disableRetry, hotKeys: refresh.NewHotKeys(options.MaxBytes, n.Local.Reserve)}
+	c := &client{node: n, options: options, disableRetry: disableRetry}
+	c.hotKeys = refresh.NewHotKeys(options.MaxBytes, n.Local.Reserve)
+	c.public = &Client{core: c}
 	if _, err := n.Telemetry.Observe(c.observe); err != nil {
 		return nil, errors.Join(err, n.Close(ctx))
 	}
@@ -79,10 +113,11 @@ func open(ctx context.Context, options Options, dropIn bool) (*Client, error) {
 	if n.Servers.Capabilities().PushesUnreadKeys && !options.FollowReplicas { // a follower costs the primary no pushes
 		n.Background.Start(func(ctx context.Context) { n.WatchPushCost(ctx, hitsAndUnheld) })
 	}
-	return c, nil
+	return c.public, nil
 }
 
-func (o Options) nodeConfig() node.Config {
+// nodeConfig is no method of Options, because the user's compiler would follow its result type: see cacheCore.
+func nodeConfig(o Options) node.Config {
 	return node.Config{
 		Settings: settings.Settings{
 			Prefixes: o.Prefixes, MaxStaleness: o.MaxStaleness, RemoteTimeout: o.RemoteTimeout,
@@ -115,13 +150,17 @@ func (o Options) nodeConfig() node.Config {
 // Close returns at most Options.RemoteTimeout after ctx has ended, even if Redis hangs. It leaves no goroutine and no connection
 // behind, with three exceptions. A loader may ignore its context. Connections to a hung sentinel, replica or cluster node may take
 // some more seconds to close. In a cluster, goroutines of rueidis sleep for up to five seconds.
-func (c *Client) Close(ctx context.Context) error { return c.node.Close(ctx) }
+func (c *Client) Close(ctx context.Context) error { return c.core.Close(ctx) }
+
+func (c *client) Close(ctx context.Context) error { return c.node.Close(ctx) }
 
 // Fence returns once L1 has applied every write that Redis had acknowledged when Fence was called. Later reads see those writes
 // without Fresh. A fence costs two small round trips to each server, shared by all callers.
 //
 // With RequireBus it fences the bus instead, and covers the writes that had returned nil. Otherwise, without Redis it fails with ErrNoRedis.
-func (c *Client) Fence(ctx context.Context) error {
+func (c *Client) Fence(ctx context.Context) error { return c.core.Fence(ctx) }
+
+func (c *client) Fence(ctx context.Context) error {
 	if wrapped := c.existingDropIn(); wrapped != nil {
 		return wrapped.Replies().Fence(ctx, c.node.Fence)
 	}
@@ -130,7 +169,9 @@ func (c *Client) Fence(ctx context.Context) error {
 
 // MaxStaleness returns Options.MaxStaleness or its default. It returns 0 for a client that has no staleness bound: one without Redis and
 // without RequireBus.
-func (c *Client) MaxStaleness() time.Duration {
+func (c *Client) MaxStaleness() time.Duration { return c.core.MaxStaleness() }
+
+func (c *client) MaxStaleness() time.Duration {
 	if c.node.Unbounded {
 		return 0
 	}
@@ -146,6 +187,10 @@ func (c *Client) MaxStaleness() time.Duration {
 //
 // The error is ErrClosed, an error for unknown flags, or the error of the bus. In the last case this node bypasses anyway.
 func (c *Client) SetBypass(ctx context.Context, cache string, b Bypass) error {
+	return c.core.SetBypass(ctx, cache, b)
+}
+
+func (c *client) SetBypass(ctx context.Context, cache string, b Bypass) error {
 	switch {
 	case c.node.Closed():
 		return ErrClosed
@@ -166,7 +211,9 @@ func (c *Client) SetBypass(ctx context.Context, cache string, b Bypass) error {
 //
 // At least one prefix must stay tracked, and the client must not read from replicas. The error is ErrClosed, ErrNoRedis, or
 // says what is wrong. After an error nothing has changed.
-func (c *Client) SetUntracked(prefixes ...string) error {
+func (c *Client) SetUntracked(prefixes ...string) error { return c.core.SetUntracked(prefixes...) }
+
+func (c *client) SetUntracked(prefixes ...string) error {
 	switch {
 	case c.node.Closed():
 		return ErrClosed

@@ -69,7 +69,7 @@ func VersionOf[V any]() string { return valuecodec.VersionOf(reflect.TypeFor[V](
 // modified meanwhile.
 type Sized = heapsize.Sized
 
-func (c erasedConfig) codec(keys keycodec.Space, options Options) *valuecodec.Codec {
+func codecOf(c erasedConfig, keys keycodec.Space, options Options) *valuecodec.Codec {
 	return &valuecodec.Codec{
 		Keys: keys, Type: c.valueType, Version: c.Version, MaxBytes: c.MaxValueBytes, Logger: options.Logger,
 		Marshal:    safeConvert("Encode", c.Codec.Encode),

@@ -338,7 +338,7 @@ func (c erasedConfig) withDefaults() erasedConfig {
 	return c
 }
 
-func (c erasedConfig) validate(client Options) error {
+func validateConfig(c erasedConfig, client Options) error {
 	loads, without, stale := c.loads(), client.withoutRedis(), c.StaleWhileRevalidate
 	busOnly := without && !client.Testing.ImitateRedis
 	return firstBroken(func(field string, value any, text string) error { return errs.Config(c.Name, field, value, text) }, []rule{

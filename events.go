@@ -46,7 +46,11 @@ type Event struct {
 //
 // While there is a subscriber, each hit costs a lock and a clock reading. Otherwise events cost a hit nothing.
 func (c *Cache[V]) Events(ctx context.Context, buffer int) <-chan Event {
-	return c.core.member.feed.subscribe(ctx, buffer)
+	return c.core.events(ctx, buffer)
+}
+
+func (c *cache) events(ctx context.Context, buffer int) <-chan Event {
+	return c.member.feed.subscribe(ctx, buffer)
 }
 
 // A feed delivers the events of one cache to its subscribers and to InspectHandler. It implements readthrough.Events.

@@ -11,15 +11,15 @@ import (
 )
 
 func init() {
-	extension.NodeOf = func(client any) *node.Node { return client.(*Client).node }
+	extension.NodeOf = func(client any) *node.Node { return clientOf(client.(*Client)).node }
 	extension.OpenForDropIn = func(ctx context.Context, options any) (any, error) { return open(ctx, options.(Options), true) }
 	extension.DropInOf = func(client any) (*rueidisclient.Client, error) {
-		return client.(*Client).ensureDropIn(rueidisSettings{})
+		return clientOf(client.(*Client)).ensureDropIn(rueidisSettings{})
 	}
 	extension.Apply = func(option any, o readthrough.Options) readthrough.Options { return option.(ReadOption).apply(o) }
 	extension.RelayClientOf = func(target any) relay.Client {
-		if client, ok := target.(interface{ forRelay() relay.Client }); ok {
-			return client.forRelay()
+		if client, ok := target.(interface{ self() *Client }); ok {
+			return (*relayClient)(clientOf(client.self()))
 		}
 		return nil
 	}

@@ -39,7 +39,9 @@ type Health struct {
 
 // Health returns the state of the client. A client that is not ready still serves reads, as Options.OnDisconnect says. In a cluster,
 // one lost tracking connection makes the client not ready, but L1 still serves the keys of the other servers.
-func (c *Client) Health() Health {
+func (c *Client) Health() Health { return c.core.Health() }
+
+func (c *client) Health() Health {
 	links := linkStats(c.node)
 	health := Health{Ready: true, Link: worst(links), Links: links, Undelivered: UndeliveredStats(c.node.Remote.Waiting()), Refusals: refusals(c.node.Servers.Refusals())}
 	for _, s := range c.node.Servers.All() {
@@ -79,7 +81,7 @@ func (c *Client) Health() Health {
 }
 
 // bypasses returns nil if no cache has a bypass.
-func (c *Client) bypasses() (byCache map[string]Bypass) {
+func (c *client) bypasses() (byCache map[string]Bypass) {
 	add := func(cache string, flags uint8) {
 		if flags != 0 {
 			lists.Put(&byCache, cache, Bypass(flags))
@@ -95,7 +97,7 @@ func (c *Client) bypasses() (byCache map[string]Bypass) {
 }
 
 // healthOf also gives the reason why a ready server is degraded. A degraded server is ready if the last tracking attempt reached it.
-func (c *Client) healthOf(s *servers.Server) (ready bool, since time.Time, reason string) {
+func (c *client) healthOf(s *servers.Server) (ready bool, since time.Time, reason string) {
 	status := s.Status()
 	if since, trouble := s.Outage(); trouble != nil {
 		return false, since, c.node.Secrets.Redact(trouble).Error()
@@ -115,7 +117,7 @@ func (c *Client) healthOf(s *servers.Server) (ready bool, since time.Time, reaso
 }
 
 // serves reports whether reads can be answered, as far as that is known without a round trip.
-func (c *Client) serves(mirrors node.MirrorHealth) bool {
+func (c *client) serves(mirrors node.MirrorHealth) bool {
 	caches := c.node.Caches.All()
 	if c.node.Closed() || mirrors.Unloaded {
 		return false
@@ -142,7 +144,9 @@ func (c *Client) serves(mirrors node.MirrorHealth) bool {
 // While Redis is unavailable, every node whose caches have loaders answers 200, because otherwise no node would be left. A cache
 // without Config.Load has a loader from its first GetFunc on this node. The field "ready" says whether L1 is coherent.
 // Neither state is a reason to restart a node.
-func (c *Client) HealthHandler() http.Handler {
+func (c *Client) HealthHandler() http.Handler { return c.core.HealthHandler() }
+
+func (c *client) HealthHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !onlyReads(w, r) {
 			return

@@ -88,7 +88,11 @@ type RemoteExplanation struct {
 
 // Explain reports what L1 and Redis hold for a key. It changes nothing and never loads. If ctx has ended, it looks only at L1.
 func (c *Cache[V]) Explain(ctx context.Context, key string) Explanation {
-	return c.core.member.explain(ctx, key)
+	return c.core.explain(ctx, key)
+}
+
+func (c *cache) explain(ctx context.Context, key string) Explanation {
+	return c.member.explain(ctx, key)
 }
 
 func (m *member) explain(ctx context.Context, key string) Explanation {
@@ -99,7 +103,7 @@ func (m *member) explain(ctx context.Context, key string) Explanation {
 	if found, info, ok := m.View.PeekValue(hash); ok {
 		notBefore := m.Query(context.Background(), readthrough.Options{}).NotBefore
 		fresh, bypassed := found.Unstored || s.Degraded() || s.Shard.AsOf() >= notBefore, notBefore == localcache.Never
-		usable := !bypassed && info.State == localcache.Servable && !found.Outdated(s, notBefore)
+		usable := !bypassed && info.State == localcache.Servable && !found.Outdated(max(notBefore, s.LastFence()))
 		e.Local = LocalExplanation{Present: true, Servable: fresh && usable, Late: found.Unstored && !found.Missing, Info: info}
 		servesStale := m.Node.Rules.OnDisconnect == readpolicy.ServeStale && !s.Shard.Live() &&
 			e.Link.Staleness <= m.Node.Rules.StaleLimit
@@ -302,18 +306,21 @@ func (e compared) MarshalJSON() ([]byte, error) {
 // prefixes of its mirrors, if any. Large counts are estimates. Hits cost more only while somebody watches.
 // Concurrent requests take turns. The time does not count towards the WriteTimeout of the HTTP server.
 // The hot keys do not include what [Client.Rueidis] serves.
+//
+//go:noinline
 func InspectHandler(client *Client) http.Handler {
+	c := clientOf(client)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch query := r.URL.Query(); {
 		case !onlyReads(w, r):
 		case query.Has("cache"):
-			client.explainItem(w, r, query)
+			c.explainItem(w, r, query)
 		case query.Has("key"):
-			client.explainKey(w, r, query.Get("key"))
+			c.explainKey(w, r, query.Get("key"))
 		case query.Has("top"):
-			client.watch(w, r, query)
+			c.watch(w, r, query)
 		default:
-			client.overview(w)
+			c.overview(w)
 		}
 	})
 }
@@ -323,7 +330,7 @@ func (m *member) compare(ctx context.Context, key string) audit.Verdict {
 }
 
 // overview answers a request without parameters. People read it, so it is indented.
-func (c *Client) overview(w http.ResponseWriter) {
+func (c *client) overview(w http.ResponseWriter) {
 	stats, ratios := c.Stats(), make(map[string]float64)
 	for name, cache := range stats.Caches {
 		if reads := cache.localAnswers() + cache.LocalMisses + cache.LocalBypasses; reads > 0 {
@@ -351,7 +358,7 @@ func (c *Client) overview(w http.ResponseWriter) {
 func (s CacheStats) localAnswers() uint64 { return s.LocalHits + s.LocalNegatives + s.LocalStale }
 
 // answerExplanation adds the comparison of L1 with Redis.
-func (c *Client) answerExplanation(w http.ResponseWriter, r *http.Request, explanation Explanation) {
+func (c *client) answerExplanation(w http.ResponseWriter, r *http.Request, explanation Explanation) {
 	e := compared{Explanation: explanation}
 	for entry := range c.node.Caches.Holders(e.Key) {
 		cache, typed := entry.Member.(*member)
@@ -362,7 +369,7 @@ func (c *Client) answerExplanation(w http.ResponseWriter, r *http.Request, expla
 	answerJSON(w, http.StatusOK, e)
 }
 
-func (c *Client) explainItem(w http.ResponseWriter, r *http.Request, query url.Values) {
+func (c *client) explainItem(w http.ResponseWriter, r *http.Request, query url.Values) {
 	for _, entry := range c.node.Caches.All() {
 		switch cache, typed := entry.Member.(*member); {
 		case !typed || entry.Name != query.Get("cache"):
@@ -385,7 +392,7 @@ func (c *Client) explainItem(w http.ResponseWriter, r *http.Request, query url.V
 }
 
 // explainKey asks the cache with the longest prefix of the key, or else the Tagged cache that has such an item: see Client.Invalidate.
-func (c *Client) explainKey(w http.ResponseWriter, r *http.Request, full string) {
+func (c *client) explainKey(w http.ResponseWriter, r *http.Request, full string) {
 	for entry := range c.node.Caches.Holders(full) {
 		if cache, typed := entry.Member.(*member); typed {
 			c.answerExplanation(w, r, cache.explain(r.Context(), full[len(entry.Prefix):]))
@@ -402,7 +409,7 @@ func (c *Client) explainKey(w http.ResponseWriter, r *http.Request, full string)
 	http.Error(w, fmt.Sprintf("no typed cache has a prefix of the key %q: %s", full, advice), http.StatusNotFound)
 }
 
-func (c *Client) watch(w http.ResponseWriter, r *http.Request, query url.Values) {
+func (c *client) watch(w http.ResponseWriter, r *http.Request, query url.Values) {
 	const maxTop, maxPeriod = 1000, 30 * time.Second
 	top, err := strconv.Atoi(query.Get("top"))
 	if err != nil || top < 1 || top > maxTop {

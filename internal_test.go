@@ -15,10 +15,11 @@ import (
 // Telemetry is told of every reason for a flush.
 func TestEachFlushIsObserved(t *testing.T) {
 	t.Parallel()
-	client, err := Open(t.Context(), Options{Redis: redistest.Start(t, redistest.Config{}).ClientOption(), Prefixes: []string{"test:"}, MaxStaleness: 10 * time.Minute, RemoteTimeout: time.Minute})
+	opened, err := Open(t.Context(), Options{Redis: redistest.Start(t, redistest.Config{}).ClientOption(), Prefixes: []string{"test:"}, MaxStaleness: 10 * time.Minute, RemoteTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
+	client := clientOf(opened)
 	defer func() { _ = client.Close(t.Context()) }()
 	for i := range client.node.Flushes {
 		client.node.Flushes[i].Add(1)
@@ -40,11 +41,12 @@ func TestEachFlushIsObserved(t *testing.T) {
 // for one that restarted, and counts its whole value again.
 func TestObservedRequestsNeverDecrease(t *testing.T) {
 	t.Parallel()
-	client, err := Open(t.Context(), Options{Redis: redistest.Start(t, redistest.Config{}).ClientOption(), Prefixes: []string{"test:"}, MaxStaleness: 10 * time.Minute, RemoteTimeout: time.Minute})
+	opened, err := Open(t.Context(), Options{Redis: redistest.Start(t, redistest.Config{}).ClientOption(), Prefixes: []string{"test:"}, MaxStaleness: 10 * time.Minute, RemoteTimeout: time.Minute})
 	testutil.Check(t, err)
+	client := clientOf(opened)
 	defer func() { _ = client.Close(t.Context()) }()
 	config := Config[string]{Name: "test", Prefix: "test:", Codec: String(), Load: func(context.Context, string) (string, error) { return "v", nil }}
-	cache, err := New(client, config)
+	items, err := New(opened, config)
 	testutil.Check(t, err)
 	observed := func() [3]int64 {
 		var snapshot telemetry.Snapshot
@@ -53,18 +55,18 @@ func TestObservedRequestsNeverDecrease(t *testing.T) {
 		return [3]int64{c.Local.Hit, c.Local.Miss, c.Source.Hit}
 	}
 	testutil.Eventually(t, "a hit", func() bool {
-		_, err := cache.Get(t.Context(), "k")
+		_, err := items.Get(t.Context(), "k")
 		return err == nil && observed()[0] > 0
 	})
-	before, counts := observed(), &cache.core.member.Counts
+	before, counts := observed(), &items.core.(*cache).member.Counts
 	counts.LocalNegatives.Add(1)
 	counts.LookedBefore.Add(1)
 	counts.LoadErrors.Add(1)
 	if after := observed(); after != before {
 		t.Errorf("hits, misses and loads went from %v to %v", before, after)
 	}
-	testutil.Check(t, cache.Close(t.Context()))
-	_, err = New(client, config)
+	testutil.Check(t, items.Close(t.Context()))
+	_, err = New(opened, config)
 	testutil.Check(t, err)
 	if fresh := observed(); fresh != [3]int64{} {
 		t.Errorf("a new cache of the same name starts at %v", fresh)
@@ -85,7 +87,7 @@ func TestNothingRunsUnlessAskedFor(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close(t.Context())
-	if c.verifier != nil || c.node.Background.Len() != 0 {
+	if c := clientOf(c); c.verifier != nil || c.node.Background.Len() != 0 {
 		t.Errorf("%d goroutines run in the background", c.node.Background.Len())
 	}
 }
@@ -103,7 +105,7 @@ func BenchmarkHit(b *testing.B) {
 	}
 	defer client.Close(context.Background())
 	for name, rate := range map[string]float64{"unsampled": 0, "one in a thousand sampled": 0.001} {
-		cache, err := New(client, Config[string]{
+		items, err := New(client, Config[string]{
 			Name: name, Prefix: name, Shadow: Shadow{SampleRate: rate}, Load: func(context.Context, string) (string, error) { return "v", nil },
 		})
 		if err != nil {
@@ -113,7 +115,7 @@ func BenchmarkHit(b *testing.B) {
 			ctx := b.Context()
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, err := cache.Get(ctx, "k"); err != nil {
+				if _, err := items.Get(ctx, "k"); err != nil {
 					b.Fatal(err)
 				}
 			}

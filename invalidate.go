@@ -36,6 +36,10 @@ func (c *cache) invalidate(ctx context.Context, keys []string) error {
 //
 // A key outside Options.Prefixes is deleted too, but the first one causes a warning, because it may lack its prefix.
 func (c *Client) Invalidate(ctx context.Context, keys ...string) error {
+	return c.core.Invalidate(ctx, keys...)
+}
+
+func (c *client) Invalidate(ctx context.Context, keys ...string) error {
 	if !relay.IsDelivery(ctx) {
 		c.warnOfMistakenKeys("Client.Invalidate", keys)
 	}
@@ -43,7 +47,7 @@ func (c *Client) Invalidate(ctx context.Context, keys ...string) error {
 }
 
 // warnOfMistakenKeys logs that a call for Redis keys has probably got the key of an item, or a pattern.
-func (c *Client) warnOfMistakenKeys(call string, keys []string) {
+func (c *client) warnOfMistakenKeys(call string, keys []string) {
 	isForeign := func(key string) bool { return key != "" && !c.isUnderPrefix(key) }
 	if slices.ContainsFunc(keys, isForeign) {
 		c.node.WarnOnce("nearcache: a key of " + call + " is under none of the prefixes, so it names no cached item: " +
@@ -57,7 +61,7 @@ func (c *Client) warnOfMistakenKeys(call string, keys []string) {
 
 // isUnderPrefix reports whether a Redis key is under Options.Prefixes, or without those under a cache's prefix.
 // It is true if the client knows no prefix.
-func (c *Client) isUnderPrefix(key string) bool {
+func (c *client) isUnderPrefix(key string) bool {
 	if len(c.options.Prefixes) > 0 {
 		return lists.UnderOneOf(key, c.options.Prefixes)
 	}
@@ -69,7 +73,7 @@ func (c *Client) isUnderPrefix(key string) bool {
 }
 
 // warnOfMistakenPrefix logs that InvalidatePrefix probably deletes nothing. It omits the prefix, which may contain a key.
-func (c *Client) warnOfMistakenPrefix(prefix string) {
+func (c *client) warnOfMistakenPrefix(prefix string) {
 	covers := func(known string) bool { return strings.HasPrefix(known, prefix) }
 	coversCache := func(entry *node.Cache) bool { return covers(entry.Prefix) }
 	isWider := slices.ContainsFunc(c.options.Prefixes, covers) || slices.ContainsFunc(c.node.Caches.All(), coversCache)
@@ -84,7 +88,7 @@ func (c *Client) warnOfMistakenPrefix(prefix string) {
 }
 
 // invalidate leaves deletion markers for at least goneTTL.
-func (c *Client) invalidate(ctx context.Context, keys []string, goneTTL time.Duration) error {
+func (c *client) invalidate(ctx context.Context, keys []string, goneTTL time.Duration) error {
 	for _, key := range keys {
 		if key == "" || len(key) > keycodec.MaxBytes {
 			return fmt.Errorf("%w: it has %d bytes, and must have from 1 to 512 MB", ErrInvalidKey, len(key))
@@ -129,6 +133,10 @@ func itemsOf(t *tagged, keys []string) (items []string, indexes []int) {
 // This node flushes all of L1. Without Redis, or with RequireBus, all nodes do. A Tagged cache of this client loses all its items. Other nodes also
 // drop their fail-safe values of the caches that this client has. What Invalidate says about ctx and errors applies.
 func (c *Client) InvalidatePrefix(ctx context.Context, prefix string) error {
+	return c.core.InvalidatePrefix(ctx, prefix)
+}
+
+func (c *client) InvalidatePrefix(ctx context.Context, prefix string) error {
 	if prefix == "" {
 		return fmt.Errorf("%w: an empty prefix is that of every key of the server: name one", ErrInvalidKey)
 	}
@@ -166,6 +174,10 @@ const forgottenFor = 30 * 24 * time.Hour
 // FailSafe on this node. The other is unreachable items of a Tagged cache under earlier generations of their tags, which stay in
 // Redis until they expire. To delete those, Forget scans all keys of each server.
 func (c *Client) Forget(ctx context.Context, keys ...string) error {
+	return c.core.Forget(ctx, keys...)
+}
+
+func (c *client) Forget(ctx context.Context, keys ...string) error {
 	c.warnOfMistakenKeys("Forget", keys)
 	err := c.invalidate(ctx, keys, forgottenFor)
 	if errors.Is(err, ErrClosed) || errors.Is(err, ErrInvalidKey) || c.options.withoutRedis() {
@@ -192,7 +204,9 @@ func (c *Client) Forget(ctx context.Context, keys ...string) error {
 //
 // The error is ErrClosed, or that of the bus: see [broadcast.Bus.Publish]. Without Redis, or with RequireBus, it also wraps [ErrPending],
 // and this node keeps trying.
-func (c *Client) Flush(ctx context.Context) error { return c.node.Flush(ctx) }
+func (c *Client) Flush(ctx context.Context) error { return c.core.Flush(ctx) }
+
+func (c *client) Flush(ctx context.Context) error { return c.node.Flush(ctx) }
 
 // Clear removes all items of the cache from Redis, and so from every node. It deletes every key under the prefix, of any
 // type and any program, such as "user:42:cart" under "user:". It scans each server for the prefix and unlinks the

@@ -28,26 +28,22 @@ import (
 // a load that others may need. After a cancellation without a deadline, Get may wait for its own round trip, for at most Options.RemoteTimeout.
 // A load that must not outlive the request is the exception: Get cancels it and waits for it. See Config.RequestScoped.
 func (c *Cache[V]) Get(ctx context.Context, key string, options ...ReadOption) (V, error) {
-	// This is the hit path. It must not allocate or block: measure changes with "make bench".
-	// It repeats cache.get, because that call costs about 2 ns.
-	p := c.core.reads
-	hash, q := p.View.Key(key), p.Query(ctx, readOptions(options))
-	found, result := p.View.Get(hash, q.Began, q.NotBefore)
-	if result == localcache.Hit && !found.Absent && !p.NeedsHooks(q, found) {
-		return readthrough.CopyForReader(*erased.After[V](found), c.clone), nil
+	hit, value, err := c.core.get(ctx, key, readOptions(options))
+	if hit != nil {
+		return readthrough.CopyForReader(*erased.After[V](hit), c.clone), nil
 	}
-	answer := p.Get(ctx, readthrough.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q, nil)
-	return forReader(answer.Value, answer.Err, c.clone)
+	return forReader(value, err, c.clone)
 }
 
-// get returns the record of a plain hit, or else the answer of the pipeline.
-func (c *cache) get(
-	ctx context.Context, key string, options []ReadOption,
-) (hit *readthrough.Record, _ erased.Value, _ error) {
+// get is the hit path. It must not allocate or block: measure changes with "make bench".
+func (c *cache) get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error) {
 	p := c.reads
-	hash, q := p.View.Key(key), p.Query(ctx, readOptions(options))
+	hash, q := p.View.Key(key), p.QueryAt(ctx, o, localcache.Now())
 	found, result := p.View.Get(hash, q.Began, q.NotBefore)
-	if result == localcache.Hit && !found.Absent && !p.NeedsHooks(q, found) {
+	if result == localcache.Hit && !found.Absent {
+		if p.NeedsHooks(q, found) {
+			p.AfterHit(ctx, readthrough.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q, nil)
+		}
 		return found, erased.Value{}, nil
 	}
 	answer := p.Get(ctx, readthrough.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q, nil)
@@ -55,11 +51,11 @@ func (c *cache) get(
 }
 
 // getItem reads one item. load is the loader of GetFunc, or nil.
-func (c *cache) getItem(ctx context.Context, key string, load readthrough.Loader, options []ReadOption) readthrough.Result {
+func (c *cache) getItem(ctx context.Context, key string, load readthrough.Loader, o readthrough.Options) readthrough.Result {
 	if load != nil {
 		c.member.entry.LoaderInfo.NoteGetFunc()
 	}
-	q := c.reads.Query(ctx, readOptions(options))
+	q := c.reads.Query(ctx, o)
 	return c.reads.Get(ctx, c.reads.Look(key, q), q, load)
 }
 
@@ -84,7 +80,7 @@ func forReader[V any](value erased.Value, err error, clone *func(V) V) (none V, 
 // with GetFunc needs no Config.Load, also with RefreshAhead or StaleWhileRevalidate, unless its client has no Redis.
 // From its first GetFunc, the cache has a loader for Health.Serving and for pending invalidations: see docs/errors.md.
 func (c *Cache[V]) GetFunc(ctx context.Context, key string, load func(ctx context.Context, key string) (V, error), options ...ReadOption) (V, error) {
-	answer := c.core.getItem(ctx, key, loaderOf(load), options)
+	answer := c.core.getItem(ctx, key, loaderOf(load), readOptions(options))
 	return forReader(answer.Value, answer.Err, c.clone)
 }
 
@@ -111,7 +107,7 @@ type Item[V any] struct {
 
 // GetItem is Get for a caller that needs to know whether the value is stale.
 func (c *Cache[V]) GetItem(ctx context.Context, key string, options ...ReadOption) (Item[V], error) {
-	return itemForReader(c.core.getItem(ctx, key, nil, options), c.clone)
+	return itemForReader(c.core.getItem(ctx, key, nil, readOptions(options)), c.clone)
 }
 
 func itemForReader[V any](a readthrough.Result, clone *func(V) V) (Item[V], error) {
@@ -126,8 +122,12 @@ func itemForReader[V any](a readthrough.Result, clone *func(V) V) (Item[V], erro
 // Options and bounds are those of Get. Options.RemoteTimeout applies to each round trip. When ctx ends, running loads
 // go on for later readers, and queued ones that no reader waits for are dropped.
 func (c *Cache[V]) GetMany(ctx context.Context, keys []string, options ...ReadOption) (map[string]V, error) {
-	items, report := readthrough.GetMany(ctx, c.core.reads, keys, readOptions(options), c.clone)
-	return items, c.core.joinFailures(keyErrors{}, report.Failures)
+	items := make(map[string]V, len(keys))
+	return items, c.core.getMany(ctx, keys, readOptions(options), readthrough.Into(items, c.clone))
+}
+
+func (c *cache) getMany(ctx context.Context, keys []string, o readthrough.Options, yield readthrough.Yield) error {
+	return c.joinFailures(keyErrors{}, c.reads.GetMany(ctx, keys, o, yield).Failures)
 }
 
 // joinFailures returns the error of a batch. failed has the keys that failed before it.
@@ -265,10 +265,14 @@ func (b Bypass) String() string {
 
 // SetBypass applies b to all reads of this cache on this node, until the next call of this method or of [Client.SetBypass].
 // 0 ends the bypass, and unknown flags are ignored. Use it during an incident, or to measure what a tier is worth.
-func (c *Cache[V]) SetBypass(b Bypass) { c.core.member.SetBypass(uint8(b)) }
+func (c *Cache[V]) SetBypass(b Bypass) { c.core.setBypass(b) }
+
+func (c *cache) setBypass(b Bypass) { c.member.SetBypass(uint8(b)) }
 
 // Bypass returns the tiers that reads of this cache skip on this node.
-func (c *Cache[V]) Bypass() Bypass { return Bypass(c.core.member.Bypass()) }
+func (c *Cache[V]) Bypass() Bypass { return c.core.bypass() }
+
+func (c *cache) bypass() Bypass { return Bypass(c.member.Bypass()) }
 
 // SkipLocal is BypassL1.
 //

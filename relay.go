@@ -46,9 +46,10 @@ func (s SourceStats) reason() string {
 }
 
 // A relayClient is a Client as package source sees it. It implements relay.Client.
-type relayClient Client
+type relayClient client
 
-func (c *Client) forRelay() relay.Client { return (*relayClient)(c) }
+// self returns the Client that another type embeds.
+func (c *Client) self() *Client { return c }
 
 func (c *relayClient) Join() *relay.Member { return c.node.Relays.Join() }
 
@@ -85,7 +86,7 @@ func (c *relayClient) Claims() (claims []relay.Claim) {
 }
 
 func (c *relayClient) Step(ctx context.Context, sweep *relay.Sweep, deadline time.Time) (err error) {
-	client := (*Client)(c)
+	client := (*client)(c)
 	if c.options.withoutRedis() {
 		err = client.InvalidatePrefix(ctx, sweep.Prefix)
 		sweep.Done = err == nil

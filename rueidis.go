@@ -69,10 +69,12 @@ const rueidisName = "rueidis"
 //
 // The error is ErrNoRedis on a client without Redis, and ErrNoTracking with RequireBus or RequireKeyTracking.
 // Rueidis also fails if the client has a cache named "rueidis".
-func (c *Client) Rueidis() (rueidis.Client, error) { return c.dropIn(rueidisSettings{}) }
+func (c *Client) Rueidis() (rueidis.Client, error) { return c.core.Rueidis() }
+
+func (c *client) Rueidis() (rueidis.Client, error) { return c.dropIn(rueidisSettings{}) }
 
 // dropIn returns the drop-in client for the program.
-func (c *Client) dropIn(settings rueidisSettings) (rueidis.Client, error) {
+func (c *client) dropIn(settings rueidisSettings) (rueidis.Client, error) {
 	wrapped, err := c.ensureDropIn(settings)
 	if err != nil {
 		return nil, err
@@ -82,14 +84,14 @@ func (c *Client) dropIn(settings rueidisSettings) (rueidis.Client, error) {
 }
 
 // existingDropIn returns the drop-in client, or nil if nothing has needed it.
-func (c *Client) existingDropIn() *rueidisclient.Client {
+func (c *client) existingDropIn() *rueidisclient.Client {
 	c.wrapping.Lock()
 	defer c.wrapping.Unlock()
 	return c.wrapped
 }
 
 // unknownVersion says which client library keeps the reads of a drop-in client from L1, or returns "".
-func (c *Client) unknownVersion() string {
+func (c *client) unknownVersion() string {
 	if wrapped := c.existingDropIn(); wrapped != nil {
 		return wrapped.Replies().UnknownVersion()
 	}
@@ -97,7 +99,7 @@ func (c *Client) unknownVersion() string {
 }
 
 // ensureDropIn returns the drop-in client. The first call makes it, with its settings.
-func (c *Client) ensureDropIn(settings rueidisSettings) (*rueidisclient.Client, error) {
+func (c *client) ensureDropIn(settings rueidisSettings) (*rueidisclient.Client, error) {
 	n := c.node
 	switch {
 	case n.Servers.Client == nil:
@@ -124,7 +126,7 @@ func (c *Client) ensureDropIn(settings rueidisSettings) (*rueidisclient.Client, 
 				Name: rueidisName, MaxBytes: c.options.MaxBytes,
 				Unordered: c.options.UnorderedReads, Exempt: c.options.UnorderedPrefixes,
 			},
-			Invalidations: n.Invalidations, Owner: c,
+			Invalidations: n.Invalidations, Owner: c.public,
 			DisableRetry: c.disableRetry, DisableCache: settings.disableCache,
 		})
 		if err != nil {
@@ -200,7 +202,19 @@ func (d dropInMember) stats() (_ CacheStats, shadows bool) {
 // When a connection breaks, its entries stop being served at once. [Client.Rueidis] adds what is missing here: a
 // staleness bound while a connection is half open, read-your-writes, and reads that survive their first caller.
 // Clients of different servers may share the stores. All methods may be called from any goroutine.
-type CacheStores struct{ stores *rueidisclient.Stores }
+type CacheStores struct{ core storesCore }
+
+// storesCore hides rueidisclient.Stores from the user's compiler: see cacheCore.
+type storesCore interface {
+	New() rueidis.CacheStore
+	Stats() localcache.Stats
+	Close()
+}
+
+type cacheStores struct{ *rueidisclient.Stores }
+
+func (s cacheStores) Stats() localcache.Stats { return s.Local.Stats() }
+func (s cacheStores) Close()                  { s.Local.Close() }
 
 // NewCacheStores makes the L1 of the stores. maxBytes is their common budget, like Options.MaxBytes, and 0 means its
 // default. It fails if maxBytes is invalid.
@@ -209,15 +223,15 @@ func NewCacheStores(maxBytes int64) (*CacheStores, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &CacheStores{stores}, nil
+	return &CacheStores{cacheStores{stores}}, nil
 }
 
 // NewStore is a rueidis.NewCacheStoreFn: rueidis calls it for each connection. The option's CacheSizeEachConn is not
 // used.
-func (s *CacheStores) NewStore(rueidis.CacheStoreOption) rueidis.CacheStore { return s.stores.New() }
+func (s *CacheStores) NewStore(rueidis.CacheStoreOption) rueidis.CacheStore { return s.core.New() }
 
 // Stats returns what the stores hold together.
-func (s *CacheStores) Stats() localcache.Stats { return s.stores.Local.Stats() }
+func (s *CacheStores) Stats() localcache.Stats { return s.core.Stats() }
 
 // Close drops everything. Clients that still use the stores go on without a cache.
-func (s *CacheStores) Close() { s.stores.Local.Close() }
+func (s *CacheStores) Close() { s.core.Close() }

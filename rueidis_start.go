@@ -87,7 +87,7 @@ func startDropIn(options Options) (rueidis.Client, error) {
 		return nil, err
 	}
 	settings := rueidisSettings{disableCache: options.Redis.DisableCache, noTouch: options.Redis.ClientNoTouch}
-	wrapped, err := client.dropIn(settings)
+	wrapped, err := clientOf(client).dropIn(settings)
 	if err != nil {
 		return nil, errors.Join(err, client.Close(ctx))
 	}

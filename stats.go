@@ -131,7 +131,9 @@ type ShadowStats struct {
 }
 
 // Stats returns the client's counters. It may be called after Close.
-func (c *Client) Stats() Stats {
+func (c *Client) Stats() Stats { return c.core.Stats() }
+
+func (c *client) Stats() Stats {
 	n, links := c.node, linkStats(c.node)
 	stats := Stats{
 		Caches: make(map[string]CacheStats), Local: n.Local.Stats(), Link: worst(links), Links: links,
@@ -240,7 +242,7 @@ func worst(links []LinkStats) (found LinkStats) {
 }
 
 // observe fills a snapshot for the instruments.
-func (c *Client) observe(snapshot *telemetry.Snapshot) {
+func (c *client) observe(snapshot *telemetry.Snapshot) {
 	for _, entry := range c.node.Caches.All() {
 		n, shadows := statsOf(entry)
 		snapshot.Caches = append(snapshot.Caches, entry.Reported.Raise(telemetry.CacheSnapshot{

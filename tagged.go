@@ -5,7 +5,6 @@ import (
 	"iter"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
-	"github.com/go-nearcache/nearcache/internal/cache/tags"
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
@@ -28,8 +27,15 @@ import (
 //
 // All methods may be called from any goroutine.
 type Tagged[V any] struct {
-	core  *tagged
+	core  taggedCore
 	clone *func(V) V // see Cache
+}
+
+// taggedCore is a Tagged without its value type: see cacheCore.
+type taggedCore interface {
+	cacheCore
+	invalidateTags(ctx context.Context, tags []string) error
+	invalidateAll(ctx context.Context) error
 }
 
 // NewTagged makes a cache whose items have tags. The function tags returns an item's tags from its key alone: up to 64 nonempty
@@ -47,7 +53,7 @@ func NewTagged[V any](client *Client, config Config[V], tags func(key string) []
 }
 
 // Name returns Config.Name.
-func (t *Tagged[V]) Name() string { return t.core.items.name() }
+func (t *Tagged[V]) Name() string { return t.core.name() }
 
 // Close is [Cache.Close].
 func (t *Tagged[V]) Close(ctx context.Context) error { return t.core.close(ctx) }
@@ -56,11 +62,11 @@ func (t *Tagged[V]) Close(ctx context.Context) error { return t.core.close(ctx) 
 // node load again. So do reads on other nodes that begin more than their bound later. What [Cache.Invalidate] says about ctx and
 // errors applies. It is safe to call again.
 func (t *Tagged[V]) InvalidateTag(ctx context.Context, tags ...string) error {
-	return t.core.index.InvalidateTags(ctx, tags)
+	return t.core.invalidateTags(ctx, tags)
 }
 
 // InvalidateAll is InvalidateTag for a tag that every item of the cache has.
-func (t *Tagged[V]) InvalidateAll(ctx context.Context) error { return t.core.index.InvalidateAll(ctx) }
+func (t *Tagged[V]) InvalidateAll(ctx context.Context) error { return t.core.invalidateAll(ctx) }
 
 // Clear is InvalidateAll, and then frees memory in Redis by removing the unreachable items, as [Cache.Clear] does.
 func (t *Tagged[V]) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
@@ -69,30 +75,28 @@ func (t *Tagged[V]) Clear(ctx context.Context, options BulkOptions) (removed int
 
 // Get is [Cache.Get].
 func (t *Tagged[V]) Get(ctx context.Context, key string, options ...ReadOption) (value V, err error) {
-	found, err := t.core.get(ctx, key, options)
+	hit, found, err := t.core.get(ctx, key, readOptions(options))
+	if hit != nil {
+		return readthrough.CopyForReader(*erased.After[V](hit), t.clone), nil
+	}
 	return forReader(found, err, t.clone)
 }
 
 // GetFunc is [Cache.GetFunc].
 func (t *Tagged[V]) GetFunc(ctx context.Context, key string, load func(ctx context.Context, key string) (V, error), options ...ReadOption) (value V, err error) {
-	answer := t.core.getFunc(ctx, key, loaderOf(load), options)
+	answer := t.core.getItem(ctx, key, loaderOf(load), readOptions(options))
 	return forReader(answer.Value, answer.Err, t.clone)
 }
 
 // GetItem is [Cache.GetItem].
 func (t *Tagged[V]) GetItem(ctx context.Context, key string, options ...ReadOption) (Item[V], error) {
-	return itemForReader(t.core.getItem(ctx, key, options), t.clone)
+	return itemForReader(t.core.getItem(ctx, key, nil, readOptions(options)), t.clone)
 }
 
 // GetMany is [Cache.GetMany].
 func (t *Tagged[V]) GetMany(ctx context.Context, keys []string, options ...ReadOption) (map[string]V, error) {
-	locations, o, unlocated := t.core.locateMany(ctx, keys, options)
-	found, report := readthrough.GetMany(ctx, t.core.items.reads, locations, o, t.clone)
-	items := make(map[string]V, len(found))
-	for location, value := range found {
-		items[tags.KeyOf(location)] = value
-	}
-	return items, t.core.items.joinFailures(unlocated, report.Failures)
+	items := make(map[string]V, len(keys))
+	return items, t.core.getMany(ctx, keys, readOptions(options), readthrough.Into(items, t.clone))
 }
 
 // Warm is [Cache.Warm]. It stops at a key whose tags cannot be read.
@@ -107,14 +111,14 @@ func (t *Tagged[V]) Explain(ctx context.Context, key string) Explanation {
 
 // Events is [Cache.Events]. Invalidating a tag causes no event: the next read of its items is a miss.
 func (t *Tagged[V]) Events(ctx context.Context, buffer int) <-chan Event {
-	return t.core.items.member.feed.subscribe(ctx, buffer)
+	return t.core.events(ctx, buffer)
 }
 
 // SetBypass is [Cache.SetBypass] for the items. It does not affect how tags are read.
-func (t *Tagged[V]) SetBypass(b Bypass) { t.core.items.member.SetBypass(uint8(b)) }
+func (t *Tagged[V]) SetBypass(b Bypass) { t.core.setBypass(b) }
 
 // Bypass is [Cache.Bypass].
-func (t *Tagged[V]) Bypass() Bypass { return Bypass(t.core.items.member.Bypass()) }
+func (t *Tagged[V]) Bypass() Bypass { return t.core.bypass() }
 
 // Set is [Cache.Set].
 func (t *Tagged[V]) Set(ctx context.Context, key string, value V, options ...WriteOption) error {
@@ -139,15 +143,15 @@ func (t *Tagged[V]) Touch(ctx context.Context, key string, options ...WriteOptio
 
 // Delete is [Cache.Delete].
 func (t *Tagged[V]) Delete(ctx context.Context, key string) error {
-	return t.core.deleteAs(ctx, "delete", []string{key})
+	return t.core.deleteMany(ctx, []string{key})
 }
 
 // DeleteMany is [Cache.DeleteMany].
 func (t *Tagged[V]) DeleteMany(ctx context.Context, keys []string) error {
-	return t.core.deleteAs(ctx, "delete", keys)
+	return t.core.deleteMany(ctx, keys)
 }
 
 // Invalidate is [Cache.Invalidate].
 func (t *Tagged[V]) Invalidate(ctx context.Context, keys ...string) error {
-	return t.core.deleteAs(ctx, "invalidate", keys)
+	return t.core.invalidate(ctx, keys)
 }

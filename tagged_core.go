@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"slices"
 	"strings"
 	"time"
 
@@ -20,9 +19,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// tagged is a Tagged without its value type.
+// tagged implements taggedCore.
 type tagged struct {
 	items       cache // by location
 	generations cache
@@ -38,14 +38,15 @@ type tagRole struct {
 
 const itemsPrefix = "item:"
 
-func openTagged(client *Client, config erasedConfig, tagsOf func(key string) []string) (*tagged, error) {
+func openTagged(owner *Client, config erasedConfig, tagsOf func(key string) []string) (taggedCore, error) {
+	client := clientOf(owner)
 	switch {
 	case client == nil:
 		return nil, errs.NilClient(config.Name)
 	case tagsOf == nil:
 		return nil, fmt.Errorf("nearcache: cache %q: the tags function is nil: it must return the tags of a key; use New for a cache without tags", config.Name)
 	case config.Prefix == "":
-		return nil, config.validate(client.options)
+		return nil, validateConfig(config, client.options)
 	case config.FailSafe.MaxAge != 0:
 		return nil, errs.Config(config.Name, "FailSafe", config.FailSafe, "is not supported with tags: their invalidations are unknown while Redis is unavailable")
 	case config.SourceLag != 0:
@@ -76,13 +77,13 @@ func openTagged(client *Client, config erasedConfig, tagsOf func(key string) []s
 	}
 	config.Prefix = index.Items.Prefix
 	if err := t.items.open(client, config, role); err != nil {
-		return nil, errors.Join(err, t.generations.close(context.Background(), index.TagKeys.Prefix)) // frees the name for a corrected call
+		return nil, errors.Join(err, t.generations.close(context.Background())) // frees the name for a corrected call
 	}
 	return t, nil
 }
 
 // openGenerations makes the cache of generations, and connects the index to it.
-func (t *tagged) openGenerations(client *Client, notFound error) error {
+func (t *tagged) openGenerations(client *client, notFound error) error {
 	c, index := &t.generations, t.index
 	config := Config[tags.Generation]{
 		Name: index.TagKeys.Cache, Prefix: index.TagKeys.Prefix, TTL: tags.GenerationTTL,
@@ -108,9 +109,23 @@ func (t *tagged) openGenerations(client *Client, notFound error) error {
 	return err
 }
 
-func (t *tagged) close(ctx context.Context) error {
-	return errors.Join(t.items.close(ctx, t.prefix()), t.generations.close(ctx)) // one attempt covers items and tags
+func (t *tagged) name() string       { return t.items.name() }
+func (t *tagged) bypass() Bypass     { return t.items.bypass() }
+func (t *tagged) setBypass(b Bypass) { t.items.setBypass(b) }
+
+func (t *tagged) events(ctx context.Context, buffer int) <-chan Event {
+	return t.items.events(ctx, buffer)
 }
+
+func (t *tagged) close(ctx context.Context) error {
+	return errors.Join(t.items.shutDown(ctx, t.prefix()), t.generations.shutDown(ctx)) // one attempt covers items and tags
+}
+
+func (t *tagged) invalidateTags(ctx context.Context, tags []string) error {
+	return t.index.InvalidateTags(ctx, tags)
+}
+
+func (t *tagged) invalidateAll(ctx context.Context) error { return t.index.InvalidateAll(ctx) }
 
 func (t *tagged) clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
 	switch err := t.index.InvalidateAll(ctx); {
@@ -122,92 +137,77 @@ func (t *tagged) clear(ctx context.Context, options BulkOptions) (removed int64,
 	return t.items.clear(ctx, options)
 }
 
-// pinBypass makes the cache's BypassRedis last for a whole read. A read that has not delivered its item's pending deletion must not
-// go to Redis when the bypass ends.
-func (t *tagged) pinBypass(options []ReadOption) []ReadOption {
-	if t.items.reads.Flags()&readthrough.BypassRedis != 0 {
-		return append(slices.Clip(options), BypassRedis)
-	}
-	return options
+// reader describes a read to the index. It copies the cache's BypassRedis into the options, so that the bypass lasts
+// for the whole read. Otherwise a read could skip its item's pending deletion during the bypass, and then fetch the
+// deleted value after the bypass has ended.
+func (t *tagged) reader(o readthrough.Options, hasLoader bool) tags.Reader {
+	o.Flags |= t.items.reads.Flags() & readthrough.BypassRedis
+	return tags.Reader{Options: o, Loads: hasLoader || t.items.reads.Loads()}
 }
 
-func (t *tagged) reader(options []ReadOption, hasLoader bool) tags.Reader {
-	return tags.Reader{Options: readOptions(options), Loads: hasLoader || t.items.reads.Loads()}
+func (t *tagged) get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error) {
+	hit, answer := t.read(ctx, key, nil, o)
+	return hit, answer.Value, answer.Err
 }
 
-// knownMissOption lets a read skip the fetch of items under a generation that it has just created.
-type knownMissOption struct{}
-
-func (knownMissOption) apply(o readthrough.Options) readthrough.Options {
-	o.Flags |= readthrough.KnownMiss
-	return o
-}
-
-// optionsAt returns the options with which to read the item at a place.
-func optionsAt(place *tags.Place, options []ReadOption) []ReadOption {
-	if place.KnownMiss {
-		return append(slices.Clip(options), knownMissOption{})
-	}
-	return options
-}
-
-func (t *tagged) get(ctx context.Context, key string, options []ReadOption) (erased.Value, error) {
-	options = t.pinBypass(options)
-	place, err := t.index.LocateItem(ctx, key, t.reader(options, false))
-	if err != nil {
-		return erased.Value{}, err
-	}
-	hit, value, err := t.items.get(ctx, place.Location, optionsAt(&place, options))
-	if hit != nil {
-		return t.items.reads.Values.Of(hit), nil
-	}
-	return value, err
-}
-
-func (t *tagged) getFunc(ctx context.Context, key string, load readthrough.Loader, options []ReadOption) readthrough.Result {
+func (t *tagged) getItem(ctx context.Context, key string, load readthrough.Loader, o readthrough.Options) readthrough.Result {
 	if load != nil { // also if the tags cannot be read
 		t.items.member.entry.LoaderInfo.NoteGetFunc()
 	}
-	options = t.pinBypass(options)
-	place, err := t.index.LocateItem(ctx, key, t.reader(options, load != nil))
-	if err != nil {
-		return readthrough.Result{Err: err}
+	hit, answer := t.read(ctx, key, load, o)
+	if hit != nil {
+		answer.Value = t.items.reads.Values.Of(hit)
 	}
-	return t.items.getItem(ctx, place.Location, load, optionsAt(&place, options))
+	return answer
 }
 
-func (t *tagged) getItem(ctx context.Context, key string, options []ReadOption) readthrough.Result {
-	options = t.pinBypass(options)
-	place, err := t.index.LocateItem(ctx, key, t.reader(options, false))
-	if err != nil {
-		return readthrough.Result{Err: err}
+// read returns the record of a hit, or else the answer of the pipeline. A hit must not allocate.
+func (t *tagged) read(
+	ctx context.Context, key string, load readthrough.Loader, o readthrough.Options,
+) (hit *readthrough.Record, answer readthrough.Result) {
+	p, reader := t.items.reads, t.reader(o, load != nil)
+	var place tags.Place
+	if err := t.index.LocateItem(ctx, key, reader, &place); err != nil {
+		return nil, readthrough.Result{Err: err}
 	}
-	item := t.items.getItem(ctx, place.Location, nil, optionsAt(&place, options))
+	if place.KnownMiss {
+		reader.Options.Flags |= readthrough.KnownMiss
+	}
+	hash, q := p.HashJoined(place.Head[:], key), p.QueryAt(ctx, reader.Options, place.At)
+	found, result := p.View.Get(hash, q.Began, q.NotBefore)
+	if result == localcache.Hit && !found.Absent && !p.NeedsHooks(q, found) {
+		hit = found
+	} else {
+		l := readthrough.Lookup{Key: place.Location(key), Hash: hash, Found: found, Result: result}
+		answer = p.Get(ctx, l, q, load)
+	}
 	tag := place.Stale
-	tagIsStaler := tag.Reason != nil && tag.Age >= item.Age
-	if tagIsStaler && errs.Failure(item.Err) == nil {
-		item.Stale, item.Age, item.Reason = true, tag.Age, tag.Reason
+	tagIsStaler := tag.Reason != nil && tag.Age >= answer.Age
+	if tagIsStaler && errs.Failure(answer.Err) == nil {
+		answer.Stale, answer.Age, answer.Reason = true, tag.Age, tag.Reason
 	}
-	return item
+	return hit, answer
 }
 
-// locateMany returns the locations of a batch, the options with which to read them, and the keys without a location.
-func (t *tagged) locateMany(
-	ctx context.Context, keys []string, options []ReadOption,
-) (located []string, _ readthrough.Options, unlocated keyErrors) {
-	reader := t.reader(t.pinBypass(options), false)
+func (t *tagged) getMany(ctx context.Context, keys []string, o readthrough.Options, yield readthrough.Yield) error {
+	reader := t.reader(o, false)
 	locations, failures, knownMiss := t.index.LocateMany(ctx, keys, reader)
 	if knownMiss {
 		reader.Options.Flags |= readthrough.KnownMiss
 	}
-	located = locations[:0]
+	located := locations[:0]
+	var unlocated keyErrors
 	for i, err := range failures {
 		unlocated.add(keys[i], err)
 		if err == nil {
 			located = append(located, locations[i])
 		}
 	}
-	return located, reader.Options, unlocated
+	yieldByKey := func(location string, hit *readthrough.Record, value erased.Value) {
+		yield(tags.KeyOf(location), hit, value)
+	}
+	report := t.items.reads.GetMany(ctx, located, reader.Options, yieldByKey)
+	return t.items.joinFailures(unlocated, report.Failures)
 }
 
 func (t *tagged) warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
@@ -331,6 +331,14 @@ func (t *tagged) touch(ctx context.Context, key string, options []WriteOption) e
 	return t.items.writeFailure("touch", err, t.items.member.absence.ForReader(failureOfOne(failures)))
 }
 
+func (t *tagged) deleteMany(ctx context.Context, keys []string) error {
+	return t.deleteAs(ctx, "delete", keys)
+}
+
+func (t *tagged) invalidate(ctx context.Context, keys []string) error {
+	return t.deleteAs(ctx, "invalidate", keys)
+}
+
 // deleteAs names the operation in its error.
 func (t *tagged) deleteAs(ctx context.Context, operation string, keys []string) error {
 	t.items.member.noteWrite(keys...)
@@ -393,7 +401,7 @@ func (t *tagged) itemOf(full string) (key string, ok bool) {
 }
 
 // taggedCaches returns the client's open Tagged caches.
-func (c *Client) taggedCaches() (all []*tagged) {
+func (c *client) taggedCaches() (all []*tagged) {
 	for _, entry := range c.node.Caches.All() {
 		if typed, ok := entry.Member.(*member); ok && typed.asTagged() != nil {
 			all = append(all, typed.asTagged())

@@ -42,7 +42,14 @@ func appendDue(due []DueItem, l Lookup, q Query) []DueItem {
 	return due
 }
 
-// refreshHit starts the refresh of a hit if it is due.
+// AfterHit calls the hooks for a hit of one key, and starts its refresh if that is due.
+func (p *Pipeline) AfterHit(ctx context.Context, l Lookup, q Query, caller Loader) {
+	p.Served(ctx, l, q, caller)
+	if l.Found.due(q.Began) {
+		p.refreshHit(ctx, l, q, caller)
+	}
+}
+
 func (p *Pipeline) refreshHit(ctx context.Context, l Lookup, q Query, caller Loader) {
 	due := appendDue(make([]DueItem, 0, 1), l, q)
 	p.refreshInCall(ctx, p.refreshHits(ctx, due, caller), caller)

@@ -229,7 +229,7 @@ func (p *Pipeline) ignoreMissing(pl *plan, s *keyRead, owner *servers.Server) {
 	if s.Found == nil || !s.Found.Missing {
 		return
 	}
-	if !pl.loads() && !s.Found.Outdated(owner, pl.NotBefore) {
+	if !pl.loads() && !s.Found.Outdated(max(pl.NotBefore, owner.LastFence())) {
 		return
 	}
 	if s.Found.Unstored {

@@ -16,79 +16,72 @@ type Report struct {
 	Stale    inflight.Staleness // describes the oldest stale answer; its Reason is nil if there is none
 }
 
-// GetMany reads several items of a cache of V. A key that is not found is neither in the map nor among the failures.
-// clone copies each value for the reader, and may be nil.
-func GetMany[V any](
-	ctx context.Context, p *Pipeline, keys []string, o Options, clone *func(V) V,
-) (map[string]V, Report) {
-	items := make(map[string]V, len(keys))
-	m := many{Pipeline: p, query: p.Query(ctx, o), keys: len(keys)}
-	for _, key := range keys {
-		if hit := m.look(ctx, key); hit != nil {
+// A Yield receives one item of a batch: the record of a hit, or else the value. Other readers share either.
+type Yield func(key string, hit *Record, value erased.Value)
+
+// Into returns a Yield that fills a map. clone makes the reader's own values, and may be nil.
+func Into[V any](items map[string]V, clone *func(V) V) Yield {
+	return func(key string, hit *Record, value erased.Value) {
+		if hit != nil {
 			items[key] = CopyForReader(*erased.After[V](hit), clone)
-		} else if _, duplicate := items[key]; !duplicate {
-			items[key] = *new(V) // a placeholder, to find duplicates
-			m.addMiss()
+		} else {
+			items[key] = CopyForReader(erased.As[V](value), clone)
+		}
+	}
+}
+
+// GetMany reads several items. A key that is not found is neither yielded nor a failure.
+func (p *Pipeline) GetMany(ctx context.Context, keys []string, o Options, yield Yield) Report {
+	m := many{Pipeline: p, query: p.Query(ctx, o), keys: len(keys)}
+	missed := make(map[string]struct{})
+	for i, key := range keys {
+		hash := p.View.Key(key)
+		found, result := p.View.Get(hash, m.query.Began, m.query.NotBefore)
+		if result == localcache.Hit && !found.Absent {
+			if p.NeedsHooks(m.query, found) {
+				m.served(ctx, Lookup{key, hash, found, result})
+			}
+			yield(key, found, erased.Value{})
+		} else if _, duplicate := missed[key]; !duplicate {
+			missed[key] = struct{}{}
+			m.addMiss(Lookup{key, hash, found, result}, len(keys)-i)
 		}
 	}
 	report := m.finish(ctx)
 	for i := range m.batch {
 		if s := &m.batch[i]; s.answer.Err == nil {
-			items[s.Key] = CopyForReader(erased.As[V](s.answer.Value), clone)
-		} else {
-			delete(items, s.Key)
+			yield(s.Key, nil, s.answer.Value)
 		}
 	}
-	return items, report
+	return report
 }
 
 // Warm reads several items, and returns once L1 holds them.
 func (p *Pipeline) Warm(ctx context.Context, keys []string) []Failure {
-	seen := make(map[string]bool, len(keys))
-	m := many{Pipeline: p, query: p.Query(ctx, Options{Flags: Warming}), keys: len(keys)}
-	for _, key := range keys {
-		if m.look(ctx, key) == nil && !seen[key] {
-			m.addMiss()
-		}
-		seen[key] = true
-	}
-	return m.finish(ctx).Failures
+	return p.GetMany(ctx, keys, Options{Flags: Warming}, func(string, *Record, erased.Value) {}).Failures
 }
 
-// many is the state of one GetMany or Warm. It has no type parameter, so its code is compiled once for all value types.
+// many is the state of one GetMany.
 type many struct {
 	*Pipeline
 	query Query
-	keys  int       // how many keys the reader has asked for
-	seen  int       // how many keys look has looked up
-	miss  Lookup    // the last lookup that missed
+	keys  int       // how many the reader has asked for
 	batch []keyRead // the distinct misses
-	due   []DueItem
+	due   []DueItem // the hits that need a refresh
 }
 
-// look is the first look at L1. It returns the record of a hit with a value, or nil.
-func (m *many) look(ctx context.Context, key string) *Record {
-	m.seen++
-	hash := m.View.Key(key)
-	found, result := m.View.Get(hash, m.query.Began, m.query.NotBefore)
-	if result != localcache.Hit || found.Absent {
-		m.miss = Lookup{key, hash, found, result}
-		return nil
-	}
-	if m.NeedsHooks(m.query, found) {
-		l := Lookup{key, hash, found, result}
-		m.Served(ctx, l, m.query, nil)
-		m.due = appendDue(m.due, l, m.query)
-	}
-	return found
+// served calls the hooks for a hit.
+func (m *many) served(ctx context.Context, l Lookup) {
+	m.Served(ctx, l, m.query, nil)
+	m.due = appendDue(m.due, l, m.query)
 }
 
-// addMiss adds the key that look has just missed to the batch for Redis.
-func (m *many) addMiss() {
+// addMiss adds a miss to the batch. left counts this key and those after it.
+func (m *many) addMiss(l Lookup, left int) {
 	if len(m.batch) == cap(m.batch) { // append's small steps would allocate five times the final size
-		m.batch = slices.Grow(m.batch, min(m.keys-m.seen+1, max(3*len(m.batch), 16)))
+		m.batch = slices.Grow(m.batch, min(left, max(3*len(m.batch), 16)))
 	}
-	m.batch = append(m.batch, keyRead{Lookup: m.miss})
+	m.batch = append(m.batch, keyRead{Lookup: l})
 }
 
 // finish answers the misses, and refreshes the hits that are due.

@@ -101,7 +101,12 @@ const unbounded time.Duration = math.MaxInt64
 
 // Query starts a read: it reads the clock, and combines the options into flags and a staleness bound.
 func (s *Switches) Query(ctx context.Context, o Options) Query {
-	now := localcache.Now()
+	return s.QueryAt(ctx, o, localcache.Now())
+}
+
+// QueryAt is Query with a clock reading from during the user's call. Reading the clock is the largest part of a hit,
+// so the lookups of a tagged read share one reading.
+func (s *Switches) QueryAt(ctx context.Context, o Options, now localcache.Instant) Query {
 	q := Query{Began: now, NotBefore: now.Add(-s.staleness), flags: o.Flags | s.Flags()}
 	if q.flags == 0 && !inflight.AnyCall() {
 		return q

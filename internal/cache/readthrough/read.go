@@ -124,22 +124,6 @@ func (p *Pipeline) handOut(ctx context.Context, q Query, err error) error {
 	return p.Errors.ForReader(err)
 }
 
-// Cached returns the record of a key if L1 has a value that needs no wait. Otherwise it returns nil, and the caller
-// must read the key. Only that read counts as a miss.
-func (p *Pipeline) Cached(ctx context.Context, key string, o Options) *Record {
-	q := p.Query(ctx, o)
-	l := p.Look(key, q)
-	if l.Result != localcache.Hit || l.Found.Absent {
-		p.Counts.LookedBefore.Add(1)
-		return nil
-	}
-	if p.NeedsHooks(q, l.Found) {
-		p.Served(ctx, l, q, nil)
-		p.refreshHit(ctx, l, q, nil)
-	}
-	return l.Found
-}
-
 // run answers the unanswered keys of a batch from Redis, the loader and fail-safe.
 func (p *Pipeline) run(ctx context.Context, pl plan, span trace.SpanContext, batch []keyRead) {
 	r := &read{Pipeline: p, plan: pl, ctx: ctx, span: span}

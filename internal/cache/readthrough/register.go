@@ -6,7 +6,6 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -58,8 +57,9 @@ func (p *Pipeline) endRegistration(f *flight) {
 	}
 }
 
-// Outdated reports whether the record says that a key is missing, and is too old for a read. Redis does not track such
-// a key, so no push would evict the record. It is too old if it was fetched before notBefore or the last fence.
-func (r *Record) Outdated(owner *servers.Server, notBefore localcache.Instant) bool {
-	return r.Missing && r.Unstored && r.at < max(notBefore, owner.LastFence())
+// Outdated reports whether the record is an unregistered not-found result that a read must not use. notBefore is the
+// later of the read's bound and the server's last fence. Redis sends no invalidation for an unregistered key, so the
+// watermark says nothing about this record.
+func (r *Record) Outdated(notBefore localcache.Instant) bool {
+	return r.Missing && r.Unstored && r.at < notBefore
 }

@@ -12,18 +12,19 @@ func GenerationsIn(cache *readthrough.Pipeline) Generations { return cachedGener
 
 type cachedGenerations struct{ *readthrough.Pipeline }
 
-func (c cachedGenerations) Cached(ctx context.Context, name string, o readthrough.Options) (Generation, bool) {
-	hit := c.Pipeline.Cached(ctx, name, o)
+func (c cachedGenerations) Cached(ctx context.Context, head, tail string, q readthrough.Query) *Generation {
+	hit := c.Pipeline.Cached(ctx, head, tail, q)
 	if hit == nil {
-		return Generation{}, false
+		return nil
 	}
-	return *erased.After[Generation](hit), true
+	return erased.After[Generation](hit)
 }
 
 func (c cachedGenerations) GetMany(
 	ctx context.Context, names []string, o readthrough.Options,
 ) (map[string]Generation, readthrough.Report) {
-	return readthrough.GetMany[Generation](ctx, c.Pipeline, names, o, nil)
+	found := make(map[string]Generation, len(names))
+	return found, c.Pipeline.GetMany(ctx, names, o, readthrough.Into(found, nil))
 }
 
 func (c cachedGenerations) Prefetch(names []string) {

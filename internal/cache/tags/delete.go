@@ -106,12 +106,13 @@ func (d *deletion) deleteUnder(read *reading) {
 // readL1 returns the generations that L1 holds, and reports whether it holds them all. Otherwise the reading is empty.
 func (x *Index) readL1(ctx context.Context, names []string) (read reading, complete bool) {
 	read = newReading(len(names))
+	q := x.Generations.Query(ctx, knownOptions)
 	for _, name := range names {
-		g, cached := x.Generations.Cached(ctx, name, knownOptions)
-		if !cached {
+		g := x.Generations.Cached(ctx, "", name, q)
+		if g == nil {
 			return newReading(len(names)), false
 		}
-		read.found[name] = g
+		read.found[name] = *g
 	}
 	return read, true
 }

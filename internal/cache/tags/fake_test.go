@@ -67,17 +67,21 @@ func (f *fake) get(key string) l2.Reply {
 	return l2.Reply{State: l2.Missing}
 }
 
-func (f *fake) Cached(_ context.Context, name string, _ readthrough.Options) (Generation, bool) {
+func (f *fake) Cached(_ context.Context, head, tail string, _ readthrough.Query) *Generation {
+	name := head + tail
 	g, err := Decode([]byte(cmp.Or(f.held[tagPrefix+name], string(f.get(tagPrefix+name).Data))))
-	return g, err == nil && !f.unseen[tagPrefix+name]
+	if err != nil || f.unseen[tagPrefix+name] {
+		return nil
+	}
+	return &g
 }
 
 func (f *fake) GetMany(
 	ctx context.Context, names []string, o readthrough.Options,
 ) (found map[string]Generation, report readthrough.Report) {
 	for _, name := range names {
-		if g, ok := f.Cached(ctx, name, o); ok {
-			lists.Put(&found, name, g)
+		if g := f.Cached(ctx, "", name, f.Query(ctx, o)); g != nil {
+			lists.Put(&found, name, *g)
 		} else if f.down != nil {
 			report.Failures = append(report.Failures, readthrough.Failure{Key: name, Err: f.down})
 		}
@@ -118,6 +122,8 @@ func (f *fake) DeleteEach(_ context.Context, keys []string) []error {
 	}
 	return make([]error, len(keys))
 }
+
+func (f *fake) HasPending() bool { return true }
 
 func (f *fake) QueueLookup(_ string, find func(context.Context) (string, error)) bool {
 	f.pending = append(f.pending, find)

@@ -46,17 +46,23 @@ func Decode(data []byte) (g Generation, err error) {
 }
 
 // add combines generations by XOR, so the sum changes whenever one of them does.
-func (g *Generation) add(other Generation) {
-	for i := range g {
-		g[i] ^= other[i]
-	}
+func (g *Generation) add(other *Generation) {
+	const half = len(g) / 2 // a word at a time, because every tagged hit adds
+	words := binary.LittleEndian
+	words.PutUint64(g[:], words.Uint64(g[:])^words.Uint64(other[:]))
+	words.PutUint64(g[half:], words.Uint64(g[half:])^words.Uint64(other[half:]))
+}
+
+// encodeHead writes the text that precedes the key in a location.
+func (g Generation) encodeHead(head *[LocationBytes]byte) {
+	base64.RawURLEncoding.Encode(head[:], g[:])
 }
 
 // Locate returns the location of a key under this generation: the key under which its item is stored.
 func (g Generation) Locate(key string) string {
-	var text [LocationBytes]byte
-	base64.RawURLEncoding.Encode(text[:], g[:])
-	return string(text[:]) + key
+	var head [LocationBytes]byte
+	g.encodeHead(&head)
+	return string(head[:]) + key
 }
 
 // KeyOf is the inverse of Generation.Locate.

@@ -26,7 +26,7 @@ const (
 
 // Generations is the cache of generations, by tag name: see GenerationsIn.
 type Generations interface {
-	Cached(ctx context.Context, name string, o readthrough.Options) (Generation, bool)
+	Cached(ctx context.Context, head, tail string, q readthrough.Query) *Generation // of the name head+tail, or nil
 	GetMany(ctx context.Context, names []string, o readthrough.Options) (map[string]Generation, readthrough.Report)
 	Prefetch(names []string) // fills L1 with existing generations, in the background
 	Query(context.Context, readthrough.Options) readthrough.Query
@@ -43,6 +43,7 @@ type Redis interface {
 	QueueLookup(name string, find func(context.Context) (string, error)) (queued bool)
 	QueueTranslated(name string, find func(context.Context) (string, error))
 	SendPendingNamed(ctx context.Context, keys []string, name func(string) string, deliver bool) []error
+	HasPending() bool
 	CircuitOpen(key string) bool
 }
 
@@ -99,7 +100,10 @@ func tagName(tag string) string {
 	return tag
 }
 
-func ownName(key string) string { return all + "=" + key }
+// ownName is the name of the tag that only this item has, on a client without Redis.
+func ownName(key string) string { return ownHead + key }
+
+const ownHead = all + "="
 
 func (x *Index) checkTag(tag string) error {
 	if err := x.TagKeys.Check(tagName(tag)); err != nil || tag == "" {
@@ -110,6 +114,15 @@ func (x *Index) checkTag(tag string) error {
 
 // namesOf returns the distinct names of an item's tags, without all.
 func (x *Index) namesOf(key string) ([]string, error) {
+	names, err := x.userNamesOf(key)
+	if err == nil && x.Redis == nil {
+		names = append(slices.Clip(names), ownName(key))
+	}
+	return names, err
+}
+
+// userNamesOf is namesOf for only the tags that the user's function returns.
+func (x *Index) userNamesOf(key string) ([]string, error) {
 	if err := x.Items.Check(key); err != nil {
 		return nil, err
 	}
@@ -126,9 +139,6 @@ func (x *Index) namesOf(key string) ([]string, error) {
 	}
 	if !plain {
 		tags = distinct(lists.Map(tags, tagName))
-	}
-	if x.Redis == nil {
-		tags = append(slices.Clip(tags), ownName(key))
 	}
 	return tags, nil
 }

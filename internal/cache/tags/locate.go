@@ -26,28 +26,41 @@ func (r Reader) asksRedis() bool { return r.Options.Flags&readthrough.BypassRedi
 // Locate returns where an item is stored now, within the reader's freshness bound.
 // It delivers a pending deletion first. A location found earlier could be older than the one that the deletion empties.
 func (x *Index) Locate(ctx context.Context, key string, r Reader) (location string, err error) {
-	place, err := x.LocateItem(ctx, key, r)
-	return place.Location, err
+	var place Place
+	if err := x.LocateItem(ctx, key, r, &place); err != nil {
+		return "", err
+	}
+	return place.Location(key), nil
 }
 
-// A Place is a location, with what the search for it has shown.
+// A Place says where an item is stored, and what the search for it has shown.
 type Place struct {
-	Location  string
-	KnownMiss bool               // the search has created one of its generations, so Redis held nothing there
-	Stale     inflight.Staleness // of a generation from beyond the bound; otherwise its Reason is nil
+	Head      [LocationBytes]byte // of the location, which ends with the item's key
+	At        localcache.Instant  // the last clock reading of the search, for the read of the item
+	KnownMiss bool                // the search has created one of the generations, so Redis holds no item under it
+	Stale     inflight.Staleness  // of a generation from beyond the bound; otherwise its Reason is nil
 }
 
-// LocateItem is Locate that returns a Place.
-func (x *Index) LocateItem(ctx context.Context, key string, r Reader) (place Place, err error) {
+// Location returns the key under which the item is stored.
+func (p *Place) Location(key string) string { return string(p.Head[:]) + key }
+
+// LocateItem is Locate for the hit path. It fills an empty Place, because returning one costs a hit several copies.
+// It does not allocate if L1 holds all generations.
+func (x *Index) LocateItem(ctx context.Context, key string, r Reader, place *Place) (err error) {
 	x.record(ctx, key)
 	x.awaitPeers(ctx, r)
-	if err = cmp.Or(x.sendPending(ctx, []string{key}, r.asksRedis())...); err == nil {
-		place, err = x.locate(ctx, key, tagOptions(r.Options))
+	if x.Redis != nil && x.Redis.HasPending() {
+		err = cmp.Or(x.sendPending(ctx, []string{key}, r.asksRedis())...)
+	}
+	if err == nil {
+		err = x.locate(ctx, key, tagOptions(r.Options), place)
 	}
 	if err != nil && r.Loads && errors.Is(err, errs.ErrUnavailable) {
-		return Place{Location: x.throwaway().Locate(key)}, nil
+		*place = Place{At: localcache.Now()}
+		x.throwaway().encodeHead(&place.Head)
+		return nil
 	}
-	return place, err
+	return err
 }
 
 // LocateMany is Locate for several items. It reads all tags that L1 does not hold together.
@@ -98,26 +111,37 @@ func tagOptions(o readthrough.Options) readthrough.Options {
 	return o
 }
 
-// locate is the hit path of locateMany.
-func (x *Index) locate(ctx context.Context, key string, o readthrough.Options) (Place, error) {
-	names, err := x.namesOf(key)
+// locate is locateMany for one key, with a fast path for generations that L1 holds.
+func (x *Index) locate(ctx context.Context, key string, o readthrough.Options, place *Place) error {
+	names, err := x.userNamesOf(key)
 	if err != nil {
-		return Place{}, err
+		return err
 	}
 	if x.Redis == nil {
 		o = x.localOptions(o)
 	}
-	sum, cached := x.Generations.Cached(ctx, all, o)
-	for i := 0; cached && i < len(names); i++ {
-		var g Generation
-		g, cached = x.Generations.Cached(ctx, names[i], o)
-		sum.add(g)
+	q := x.Generations.Query(ctx, o)
+	var sum Generation
+	add := func(head, tail string) (cached bool) {
+		g := x.Generations.Cached(ctx, head, tail, q)
+		if g != nil {
+			sum.add(g)
+		}
+		return g != nil
 	}
-	if cached {
-		return Place{Location: sum.Locate(key)}, nil
+	cached := add("", all)
+	for _, name := range names {
+		cached = cached && add("", name)
+	}
+	if cached && (x.Redis != nil || add(ownHead, key)) {
+		place.At = q.Began
+		sum.encodeHead(&place.Head)
+		return nil
 	}
 	locations, failures, read, knownMiss := x.locateMany(ctx, []string{key}, o)
-	return Place{Location: locations[0], KnownMiss: knownMiss, Stale: read.stale}, failures[0]
+	*place = Place{At: localcache.Now(), KnownMiss: knownMiss, Stale: read.stale}
+	copy(place.Head[:], locations[0])
+	return failures[0]
 }
 
 // A reading has a generation or an error for each of some tags.
@@ -136,7 +160,7 @@ func newReading(size int) reading {
 func (r *reading) locate(key string, names []string) (location string, err error) {
 	var sum Generation
 	for _, name := range names {
-		sum.add(r.found[name])
+		sum.add(new(r.found[name]))
 		err = cmp.Or(err, r.failed[name])
 	}
 	return sum.Locate(key), err

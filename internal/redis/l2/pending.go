@@ -53,6 +53,9 @@ func (r *Store) SendPendingNamed(ctx context.Context, keys []string, name func(s
 	})
 }
 
+// HasPending reports whether any invalidation is pending. A hit asks before it builds the names for SendPendingNamed.
+func (r *Store) HasPending() bool { return r.Undelivered.Waiting.Load() != 0 }
+
 var errUndelivered = errors.New("nearcache: the item's invalidation is pending")
 
 // sendPending delivers the pending deletions of keys, and returns nil, or one result per key. For a read from a
