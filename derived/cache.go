@@ -84,17 +84,32 @@ func (c erasedConfig) validate() error {
 //
 // K is any key type of nearcache.Keyed. All readers of a node share a value, so treat what it points to as read-only.
 type Cache[K comparable, V any] struct {
-	// Go compiles the methods of Cache again for each K and V, in each package that uses it. So they only convert values.
 	_    [0]*payload[K, V] // prevents a conversion to a Cache of other types
-	core cache
+	core cacheCore
+	seed maphash.Seed // of the hashes of its keys
 }
 
-// cache is a Cache without its type parameters.
+// cacheCore is a Cache without its type parameters. Go compiles the methods of Cache again for each K and V, in each
+// package that uses it, and every generic type that its fields reach. So the methods only convert values, and this
+// interface names only plain types. Package test/codesize checks both.
+type cacheCore interface {
+	// look starts a read. It returns the result in L1, or nil, and whether that satisfies the read if it has the right key.
+	look(ctx context.Context, hash uint64, o readthrough.Options) (q readthrough.Query, found *result, satisfies bool)
+
+	// read continues after look. It needs the key only if the lookup does not satisfy the read.
+	read(ctx context.Context, key any, l lookup, o readthrough.Options) (*result, *inflight.Staleness, error)
+
+	explain(key any, hash uint64) Explanation
+	stats() Stats
+	name() string
+	close(ctx context.Context) error
+}
+
+// cache implements cacheCore.
 type cache struct {
 	// The hit path reads these.
 	view     *resultView // only config.fill may fill it
 	switches readthrough.Switches
-	seed     maphash.Seed
 	base     localcache.Key
 
 	config     erasedConfig
@@ -116,11 +131,17 @@ type cache struct {
 // New makes a cache of derived values on a client. If the config is invalid, the error names the field and the rule.
 func New[K comparable, V any](client *nearcache.Client, config Config[K, V]) (*Cache[K, V], error) {
 	untyped := erasedConfig{Name: config.Name, TTL: config.TTL, Timeout: config.Timeout, types: typesOf(config.Compute)}
-	c := new(Cache[K, V])
-	if err := c.core.open(client, untyped); err != nil {
+	core, err := open(client, untyped)
+	if err != nil {
 		return nil, err
 	}
-	return c, nil
+	return &Cache[K, V]{core: core, seed: maphash.MakeSeed()}, nil
+}
+
+//go:noinline
+func open(client *nearcache.Client, config erasedConfig) (cacheCore, error) {
+	c := new(cache) // inlining would show this type to the user's compiler
+	return c, c.open(client, config)
 }
 
 func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
@@ -137,7 +158,7 @@ func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 	}
 	n.Servers.KeepMissingKeys() // an input may be absent
 	*c = cache{
-		config: config, node: n, seed: maphash.MakeSeed(),
+		config: config, node: n,
 		keySizes: heapsize.New(config.key), valueSizes: heapsize.New(config.value),
 		queues: make(map[anyKey]*queue),
 	}
@@ -158,7 +179,9 @@ func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 }
 
 // Name returns Config.Name.
-func (c *Cache[K, V]) Name() string { return c.core.config.Name }
+func (c *Cache[K, V]) Name() string { return c.core.name() }
+
+func (c *cache) name() string { return c.config.Name }
 
 // Close drops the cache's values and frees its name. Client.Close closes all caches, so they need not be closed first.
 //
@@ -181,11 +204,6 @@ func (c *cache) setBypass(flags uint8) {
 	if readthrough.Flags(flags)&readthrough.BypassL1 != 0 {
 		c.node.Inputs.Bypass("") // any other derived value may be built on one of these
 	}
-}
-
-// hash returns the key in L1.
-func (c *Cache[K, V]) hash(key K) localcache.Key {
-	return c.core.base.Derive(maphash.Comparable(c.core.seed, key))
 }
 
 // peek returns the last result of a key that L1 holds, valid or not, or nil.

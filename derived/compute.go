@@ -32,9 +32,13 @@ type result struct {
 	valuePin      *pin // only the copies with the value have it
 
 	// A hit reads these, so they are next to the payload.
-	inputs *deps.Set
+	inputs any // see inputsOf
 	err    error
 }
+
+// inputsOf returns what the computation of a result has read. Generic code names result, so a field or a method of
+// this type would make users' packages compile all that a deps.Set reaches: see cacheCore.
+func inputsOf(r *result) *deps.Set { return r.inputs.(*deps.Set) }
 
 // A pin is shared by the copies of a result. L1 does not report evictions, so the inputs are dropped when the pin is garbage.
 type pin struct{ _ *byte } // the runtime batches small objects without pointers, which would delay that
@@ -103,8 +107,8 @@ func (c *cache) start(request *reqctx.Request, run *computation, ended func()) {
 	r.inputs, r.err, r.pin = c.node.Inputs.NewSet(c.node.Servers), nearcache.ErrClosed, new(pin)
 	run.answer.result = r
 	finish := func() {
-		_ = r.inputs.Seal() // compute has reported the error
-		deps.DropAfter(r.pin, r.inputs)
+		_ = inputsOf(r).Seal() // compute has reported the error
+		deps.DropAfter(r.pin, inputsOf(r))
 		ended()
 		close(run.done)
 	}
@@ -125,10 +129,10 @@ func (c *cache) compute(ctx context.Context, request *reqctx.Request, run *compu
 	if run.own == 0 {
 		c.settle(ctx, previous)
 	} else {
-		r.inputs.Refuse("", "the read had a bypass, or a bound that only Redis could satisfy")
+		inputsOf(r).Refuse("", "the read had a bypass, or a bound that only Redis could satisfy")
 	}
 	if c.config.TTL > 0 {
-		r.inputs.ExpireAt(localcache.Now().Add(c.config.TTL))
+		inputsOf(r).ExpireAt(localcache.Now().Add(c.config.TTL))
 	}
 	ctx, load := c.contexts.NewLoad(ctx, request)
 	defer load.End()
@@ -137,11 +141,11 @@ func (c *cache) compute(ctx context.Context, request *reqctx.Request, run *compu
 	computed, run.answer.stale, r.err = c.call(ctx, load, run)
 	isOvertaken := run.finish() == overtaken
 	if isOvertaken {
-		r.inputs.Refuse("", "a later computation started while this one waited for nested values that were not kept")
+		inputsOf(r).Refuse("", "a later computation started while this one waited for nested values that were not kept")
 	}
 	if !load.Usable() {
 		run.answer.stale, r.err = nil, errDiscarded
-		r.inputs.Refuse("", errDiscarded.Error())
+		inputsOf(r).Refuse("", errDiscarded.Error())
 		span.End(0, false, r.err)
 		return
 	}
@@ -149,13 +153,13 @@ func (c *cache) compute(ctx context.Context, request *reqctx.Request, run *compu
 		load.Succeeded()
 	}
 	if run.answer.stale != nil {
-		r.inputs.Refuse("", "an input was stale")
+		inputsOf(r).Refuse("", "an input was stale")
 	}
 	run.answer.foreign = load.Foreign(r.err)
 	if run.answer.foreign.Is() {
-		r.inputs.Refuse("", "Compute has returned the error of another context")
+		inputsOf(r).Refuse("", "Compute has returned the error of another context")
 	}
-	if err := r.inputs.Seal(); err != nil {
+	if err := inputsOf(r).Seal(); err != nil {
 		r.err = fmt.Errorf("nearcache: cache %q: %w", c.config.Name, err)
 	}
 	_, value := c.config.payloadOf(r)
@@ -175,21 +179,21 @@ func (c *cache) compute(ctx context.Context, request *reqctx.Request, run *compu
 			c.store(run.key, r, previous, clipped)
 		}
 		if previous != nil {
-			previous.inputs.Release() // later reads must not go back to it
+			inputsOf(previous).Release() // later reads must not go back to it
 		}
 	}
 	c.counts.computed(r.kept, failure)
-	span.End(r.inputs.Len(), r.kept, failure)
+	span.End(inputsOf(r).Len(), r.kept, failure)
 }
 
 // settle waits for the invalidations of the writes that the previous computation has seen, such as the lease and the value of a
 // cold input. They may still be on their way, and would invalidate the next value too. So a value settles in two computations.
 func (c *cache) settle(ctx context.Context, previous *result) {
-	if previous != nil && previous.inputs.Written() && !c.node.NoRedis {
+	if previous != nil && inputsOf(previous).Written() && !c.node.NoRedis {
 		// A server that takes longer than the bound answers no hits, so waiting for it is useless.
 		ctx, cancel := context.WithDeadline(ctx, previous.ended.Add(c.node.MaxStaleness).Time())
 		defer cancel()
-		behind, _ := previous.inputs.Behind(previous.ended + 1)
+		behind, _ := inputsOf(previous).Behind(previous.ended + 1)
 		behind = lists.Filter(behind, func(s *servers.Server) bool { return !s.FenceIsOverdue() })
 		_ = fence(ctx, behind) // a failure costs at most another computation
 	}
@@ -215,7 +219,7 @@ func (c *cache) call(
 	if call.Depth > maxDepth {
 		return value, nil, fmt.Errorf("%w: cache %q: computations are nested more than %d deep: end the recursion", nearcache.ErrLoadCycle, c.config.Name, maxDepth)
 	}
-	call.NotBefore, call.Inputs, call.Flags = run.notBefore, run.answer.inputs, uint32(run.own)
+	call.NotBefore, call.Inputs, call.Flags = run.notBefore, inputsOf(run.answer.result), uint32(run.own)
 	call.Bounded = run.own&readthrough.Bounded != 0
 	ctx, cancel := load.WithTimeout(run.attach(ctx), c.config.Timeout)
 	defer cancel()
@@ -266,13 +270,13 @@ func (c *cache) store(key anyKey, r, previous *result, clipped int64) {
 	if previous.invalidation() != "" {
 		c.counts.invalidations.Add(1)
 	}
-	deadline := r.inputs.Deadline()
+	deadline := inputsOf(r).Deadline()
 	ownKey, value := c.config.payloadOf(r)
-	bytes := c.keySizes.Of(ownKey) + int64(len(r.invalidatedBy)) + r.inputs.Bytes()
+	bytes := c.keySizes.Of(ownKey) + int64(len(r.invalidatedBy)) + inputsOf(r).Bytes()
 	fill := func(r *result, deadline localcache.Instant, bytes int64) bool {
 		return c.config.fill(c.view, key.hash, c.view.Token(key.hash, c.shard), r, deadline, bytes) == localcache.Filled
 	}
-	if r.inputs.End() == nil && r.ended < deadline {
+	if inputsOf(r).End() == nil && r.ended < deadline {
 		r.kept, r.valuePin = true, new(pin)
 		valueBytes := clipped + heapsize.OfShared(c.valueSizes, value, c.node.SharedParts, r.valuePin)
 		if fill(r, deadline, bytes+valueBytes) {
@@ -280,7 +284,7 @@ func (c *cache) store(key anyKey, r, previous *result, clipped int64) {
 		}
 		r.kept = false
 	}
-	r.inputs.Discard("L1 had no room for the value, or an input had already expired: see Options.MaxBytes")
+	inputsOf(r).Discard("L1 had no room for the value, or an input had already expired: see Options.MaxBytes")
 	note := c.config.newResult(key.value)
 	*note = result{inputs: r.inputs, ended: r.ended, invalidatedBy: r.invalidatedBy, pin: r.pin}
 	fill(note, r.ended.Add(noteTTL), bytes)

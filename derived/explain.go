@@ -3,6 +3,7 @@ package derived
 import (
 	"cmp"
 	"fmt"
+	"hash/maphash"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -48,15 +49,17 @@ func (e Explanation) String() string {
 }
 
 // Explain describes what L1 knows of a key. It computes nothing and does not use the network. L1 forgets all this when it evicts the key.
-func (c *Cache[K, V]) Explain(key K) Explanation { return c.core.explain(anyKey{key, c.hash(key)}) }
+func (c *Cache[K, V]) Explain(key K) Explanation {
+	return c.core.explain(key, maphash.Comparable(c.seed, key))
+}
 
-func (c *cache) explain(key anyKey) Explanation {
-	r := c.peek(key)
+func (c *cache) explain(key any, hash uint64) Explanation {
+	r := c.peek(anyKey{key, c.base.Derive(hash)})
 	if r == nil {
 		return Explanation{Reason: "L1 has no result: the key was not read, its computation failed, or it has expired or was evicted"}
 	}
-	e := Explanation{Inputs: r.inputs.Names(), InvalidatedBy: r.lastInvalidation()}
-	switch end, deadline := r.inputs.End(), r.inputs.Deadline(); {
+	e := Explanation{Inputs: inputsOf(r).Names(), InvalidatedBy: r.lastInvalidation()}
+	switch end, deadline := inputsOf(r).End(), inputsOf(r).Deadline(); {
 	case end != nil && end.Changed && !r.kept:
 		e.Reason = fmt.Sprintf("the input %q was loaded or written during the computation", end.Input)
 	case end != nil:
@@ -74,7 +77,7 @@ func (c *cache) explain(key anyKey) Explanation {
 // invalidation returns the input whose change has invalidated a kept value, or "". r may be nil.
 func (r *result) invalidation() string {
 	if r != nil && r.kept {
-		if end := r.inputs.End(); end != nil && end.Changed {
+		if end := inputsOf(r).End(); end != nil && end.Changed {
 			return end.Input
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"hash/maphash"
 	"slices"
 
 	"github.com/go-nearcache/nearcache"
@@ -34,59 +35,72 @@ import (
 // A value that depends on itself fails with nearcache.ErrLoadCycle.
 func (c *Cache[K, V]) Get(ctx context.Context, key K, options ...nearcache.ReadOption) (V, error) {
 	// This is the hit path. It must not allocate or block: measure changes with "make bench".
-	hash := c.hash(key)
-	q, found, satisfies := c.core.look(ctx, hash, options)
+	hash, o := maphash.Comparable(c.seed, key), extension.ReadOptions(options)
+	q, found, satisfies := c.core.look(ctx, hash, o)
 	if satisfies && q.Flags() == 0 {
 		if p := erased.After[payload[K, V]](found); p.key == key {
 			return p.value, found.err
 		}
 	}
-	item, err := c.read(ctx, key, lookup{hash, q, found, satisfies}, options)
+	item, err := c.read(ctx, key, lookup{hash, q, found, satisfies}, o)
 	return item.Value, err
 }
 
 // GetItem is Get for a caller that needs to know whether the value is stale. It is stale if an input was, or if
 // nearcache.ServeStale serves it while a tracking connection is down.
 func (c *Cache[K, V]) GetItem(ctx context.Context, key K, options ...nearcache.ReadOption) (nearcache.Item[V], error) {
-	hash := c.hash(key)
-	q, found, satisfies := c.core.look(ctx, hash, options)
-	return c.read(ctx, key, lookup{hash, q, found, satisfies}, options)
+	hash, o := maphash.Comparable(c.seed, key), extension.ReadOptions(options)
+	q, found, satisfies := c.core.look(ctx, hash, o)
+	return c.read(ctx, key, lookup{hash, q, found, satisfies}, o)
 }
 
 // A lookup is a hash with the results of look.
 type lookup struct {
-	hash      localcache.Key
+	hash      uint64
 	query     readthrough.Query
 	found     *result
 	satisfies bool
 }
 
-// look starts a read. It returns the result in L1, or nil, and whether that satisfies the read if it has the right key.
 func (c *cache) look(
-	ctx context.Context, hash localcache.Key, options []nearcache.ReadOption,
+	ctx context.Context, hash uint64, o readthrough.Options,
 ) (q readthrough.Query, found *result, satisfies bool) {
-	q = c.switches.Query(ctx, extension.ReadOptions(options))
-	found, _ = c.view.Get(hash, q.Began, q.Began)
+	q = c.switches.QueryAt(ctx, o, localcache.Now())
+	found, _ = c.view.Get(c.base.Derive(hash), q.Began, q.Began)
 	usesL1 := found != nil && q.NotBefore != localcache.Never
-	return q, found, usesL1 && found.inputs.Covers(q.NotBefore) && !found.boundBy(ctx)
+	return q, found, usesL1 && inputsOf(found).Covers(q.NotBefore) && !found.boundBy(ctx)
 }
 
 // read continues after the lookup in L1. Only a miss converts the key to an interface, which allocates.
 func (c *Cache[K, V]) read(
-	ctx context.Context, key K, l lookup, options []nearcache.ReadOption,
+	ctx context.Context, key K, l lookup, o readthrough.Options,
 ) (item nearcache.Item[V], err error) {
-	a := answer{result: l.found}
+	var missed any
 	if !l.satisfies || erased.After[payload[K, V]](l.found).key != key {
-		a, err = c.core.resolve(ctx, anyKey{key, l.hash}, l.query, extension.ReadOptions(options), l.found)
+		missed, l.satisfies = key, false
 	}
-	if err == nil {
-		item.Value = erased.After[payload[K, V]](a.result).value
+	found, stale, err := c.core.read(ctx, missed, l, o)
+	if found != nil {
+		item.Value = erased.After[payload[K, V]](found).value
 	}
-	stale, err := c.core.report(ctx, l.hash, a, err)
 	if stale != nil {
 		item.Stale, item.Age, item.Reason = true, stale.Age, stale.Reason
 	}
 	return item, err
+}
+
+func (c *cache) read(
+	ctx context.Context, key any, l lookup, o readthrough.Options,
+) (found *result, stale *inflight.Staleness, err error) {
+	hash, a := c.base.Derive(l.hash), answer{result: l.found}
+	if !l.satisfies {
+		a, err = c.resolve(ctx, anyKey{key, hash}, l.query, o, l.found)
+	}
+	if err == nil {
+		found = a.result
+	}
+	stale, err = c.report(ctx, hash, a, err)
+	return found, stale, err
 }
 
 // An answer is a result for one reader.
@@ -107,7 +121,7 @@ func (a answer) failedForAnother(r reader) bool {
 
 // boundBy reports whether a context has a bound that a direct read of an input would obey. Only then does a hit search its context.
 func (r *result) boundBy(ctx context.Context) bool {
-	return r.inputs.DropIn() && extension.OptionsIn(ctx).Flags != 0
+	return inputsOf(r).DropIn() && extension.OptionsIn(ctx).Flags != 0
 }
 
 // report tells an enclosing loader or Compute what a read has got. err is the error of a read without an answer.
@@ -115,7 +129,7 @@ func (r *result) boundBy(ctx context.Context) bool {
 func (c *cache) report(ctx context.Context, hash localcache.Key, a answer, err error) (*inflight.Staleness, error) {
 	outer := inflight.InputsOf(ctx)
 	if err == nil {
-		outer.Include(a.inputs)
+		outer.Include(inputsOf(a.result))
 		err = a.err
 	}
 	if err == nil && c.watch != nil {
@@ -172,30 +186,30 @@ func (c *cache) tighten(o, carried readthrough.Options) readthrough.Options {
 // reuse answers with a result from before the read, if its inputs satisfy the read, after a fence if necessary.
 func (c *cache) reuse(ctx context.Context, r *result, q readthrough.Query) (none answer) {
 	switch {
-	case q.NotBefore == localcache.Never || r.inputs.End() != nil || localcache.Now() >= r.inputs.Deadline():
+	case q.NotBefore == localcache.Never || inputsOf(r).End() != nil || localcache.Now() >= inputsOf(r).Deadline():
 		return none
-	case r.inputs.Covers(q.NotBefore):
+	case inputsOf(r).Covers(q.NotBefore):
 		return answer{result: r}
 	}
 	bounded := q.Flags()&readthrough.Bounded != 0
 	wants := readpolicy.Query{Began: q.Began, NotBefore: q.NotBefore, Nested: inflight.CallOf(ctx) != nil, Offline: !q.AsksRedis()}
-	behind, _ := r.inputs.Behind(q.NotBefore)
+	behind, _ := inputsOf(r).Behind(q.NotBefore)
 	var unfenced error
 	if !slices.ContainsFunc(behind, func(s *servers.Server) bool { return !wants.WantsFence(s, localcache.Stale) }) {
 		notBefore := q.NotBefore
 		if unfenced = fence(ctx, behind); unfenced == nil {
 			notBefore = min(notBefore, q.Began) // see readpolicy.Fresh
 		}
-		if r.inputs.Covers(notBefore) && localcache.Now() < r.inputs.Deadline() {
+		if inputsOf(r).Covers(notBefore) && localcache.Now() < inputsOf(r).Deadline() {
 			return answer{result: r}
 		}
 	}
-	behind, asOf := r.inputs.Behind(q.NotBefore)
+	behind, asOf := inputsOf(r).Behind(q.NotBefore)
 	// The fence may learn of a lost connection a moment before the shard does.
 	disconnected := errors.Is(unfenced, tracking.ErrLinkDown) || !slices.ContainsFunc(behind, func(s *servers.Server) bool { return s.Shard.Live() })
 	rules, now := c.node.Rules, localcache.Now()
-	servesStale := rules.OnDisconnect == readpolicy.ServeStale && !bounded && !r.inputs.Mirrored() // a mirror has a StaleLimit of its own
-	if servesStale && len(behind) > 0 && disconnected && now < r.inputs.Deadline() && r.inputs.Covers(now.Add(-rules.StaleLimit)) {
+	servesStale := rules.OnDisconnect == readpolicy.ServeStale && !bounded && !inputsOf(r).Mirrored() // a mirror has a StaleLimit of its own
+	if servesStale && len(behind) > 0 && disconnected && now < inputsOf(r).Deadline() && inputsOf(r).Covers(now.Add(-rules.StaleLimit)) {
 		return answer{result: r, stale: &inflight.Staleness{Age: now.Sub(asOf), Reason: nearcache.ErrDisconnected}}
 	}
 	return none

@@ -96,7 +96,7 @@ type erasedConfig struct {
 	encodes              bool // Codec.Encode is set
 }
 
-func (c erasedConfig) validate(n *node.Node) error {
+func validate(c erasedConfig, n *node.Node) error {
 	switch prefixes, tagged := n.Prefixes, overlappingTagged(n.Caches.All(), c.Prefix); {
 	case c.Name == "":
 		return errs.Config(c.Name, "Name", `""`, "is required: it names the mirror in errors and telemetry")
@@ -169,12 +169,24 @@ func (c erasedConfig) decoder() func([]byte) (erased.Value, error) {
 // A Mirror is a complete local copy of the keys under a prefix. Make it with [New]. All methods may be called from any goroutine.
 // All readers share its values, so treat what they point to as read-only.
 type Mirror[V any] struct {
-	// Go compiles the methods of Mirror again for each V, in each package that uses it. So they only convert values.
 	_    [0]*V // prevents a conversion to a Mirror of another type
-	core mirror
+	core mirrorCore
 }
 
-// mirror is a Mirror without its value type.
+// mirrorCore is a Mirror without its value type. Go compiles the methods of Mirror again for each V, in each package
+// that uses it, and every generic type that its fields reach. So the methods only convert values, and this interface
+// names only plain types. Package test/codesize checks both.
+type mirrorCore interface {
+	// lookUp returns the entry of a present key, or nil. age is 0 unless the answer is stale.
+	lookUp(ctx context.Context, key string, o readthrough.Options) (e *entry, age time.Duration, err error)
+	len(ctx context.Context, o readthrough.Options) (int, error)
+	all(ctx context.Context, o readthrough.Options, yield func(entryItem, error) bool)
+	watch(ctx context.Context, yield func(entryItem, error) bool)
+	currentStats() Stats
+	close(ctx context.Context) error
+}
+
+// mirror implements mirrorCore.
 type mirror struct {
 	switches readthrough.Switches
 	hitAsOf  atomic.Int64  // the watermark of the whole copy for hit, or unknown
@@ -245,11 +257,17 @@ func New[V any](ctx context.Context, client *nearcache.Client, config Config[V])
 		MaxBytes: config.MaxBytes, StaleLimit: config.StaleLimit,
 	}
 	untyped.Codec.Decode = erased.Decoder(config.Codec.Decode)
-	m := new(Mirror[V])
-	if err := m.core.open(ctx, client, untyped); err != nil {
+	core, err := open(ctx, client, untyped)
+	if err != nil {
 		return nil, err
 	}
-	return m, nil
+	return &Mirror[V]{core: core}, nil
+}
+
+//go:noinline
+func open(ctx context.Context, client *nearcache.Client, config erasedConfig) (mirrorCore, error) {
+	m := new(mirror) // inlining would show this type to the user's compiler
+	return m, m.open(ctx, client, config)
 }
 
 func (m *mirror) open(ctx context.Context, client *nearcache.Client, config erasedConfig) error {
@@ -257,7 +275,7 @@ func (m *mirror) open(ctx context.Context, client *nearcache.Client, config eras
 		return fmt.Errorf("nearcache: mirror %q: the client is nil: pass the result of nearcache.Open", config.Name)
 	}
 	n := extension.NodeOf(client)
-	if err := config.validate(n); err != nil {
+	if err := validate(config, n); err != nil {
 		return err
 	}
 	n.WarnOfAllKeys(config.Prefix, slog.String("mirror", config.Name))

@@ -48,7 +48,7 @@ func typedYield[V any](yield func(Item[V], error) bool) func(entryItem, error) b
 //
 // Fresh and MaxStaleness work as for a cache. BypassL1 means Fresh, and a read with BypassRedis fails instead of using the network.
 func (m *Mirror[V]) Get(ctx context.Context, key string, options ...nearcache.ReadOption) (value V, err error) {
-	e, _, err := m.core.lookUp(ctx, key, options)
+	e, _, err := m.core.lookUp(ctx, key, extension.ReadOptions(options))
 	if e != nil {
 		value = *erased.After[V](e)
 	}
@@ -57,15 +57,14 @@ func (m *Mirror[V]) Get(ctx context.Context, key string, options ...nearcache.Re
 
 // GetItem is Get for a caller that needs to know whether the answer is stale. It also sets Stale and Age beside ErrNotFound.
 func (m *Mirror[V]) GetItem(ctx context.Context, key string, options ...nearcache.ReadOption) (Item[V], error) {
-	e, age, err := m.core.lookUp(ctx, key, options)
+	e, age, err := m.core.lookUp(ctx, key, extension.ReadOptions(options))
 	return typedItem[V](entryItem{Key: key, Value: e, Stale: age > 0, Age: age}), err
 }
 
-// lookUp returns the entry of a present key, or nil. age is 0 unless the answer is stale.
 func (m *mirror) lookUp(
-	ctx context.Context, key string, options []nearcache.ReadOption,
+	ctx context.Context, key string, o readthrough.Options,
 ) (e *entry, age time.Duration, err error) {
-	q := m.switches.Query(ctx, extension.ReadOptions(options))
+	q := m.switches.Query(ctx, o)
 	e, hit := m.hit(q, key)
 	switch {
 	case !hit:
@@ -130,11 +129,11 @@ func (m *mirror) get(ctx context.Context, from readthrough.Query, key string) (*
 // Len returns the number of keys, including those whose value does not decode. It fails if Get cannot tell whether some key exists.
 // Stats has the age of a stale answer.
 func (m *Mirror[V]) Len(ctx context.Context, options ...nearcache.ReadOption) (n int, err error) {
-	return m.core.len(ctx, options)
+	return m.core.len(ctx, extension.ReadOptions(options))
 }
 
-func (m *mirror) len(ctx context.Context, options []nearcache.ReadOption) (n int, err error) {
-	q := m.begin(ctx, m.switches.Query(ctx, extension.ReadOptions(options)), "")
+func (m *mirror) len(ctx context.Context, o readthrough.Options) (n int, err error) {
+	q := m.begin(ctx, m.switches.Query(ctx, o), "")
 	err = m.await(ctx, &q, func() error {
 		for key, k := range m.marks {
 			if err := m.judgeKey(&q, key, k); err != nil {
@@ -151,13 +150,15 @@ func (m *mirror) len(ctx context.Context, options []nearcache.ReadOption) (n int
 // the error that Get would return, and the loop continues. If the whole mirror fails, All yields only the error, with
 // an empty Key.
 func (m *Mirror[V]) All(ctx context.Context, options ...nearcache.ReadOption) iter.Seq2[Item[V], error] {
-	return func(yield func(Item[V], error) bool) { m.core.all(ctx, options, typedYield(yield)) }
+	return func(yield func(Item[V], error) bool) {
+		m.core.all(ctx, extension.ReadOptions(options), typedYield(yield))
+	}
 }
 
-func (m *mirror) all(ctx context.Context, options []nearcache.ReadOption, yield func(entryItem, error) bool) {
+func (m *mirror) all(ctx context.Context, o readthrough.Options, yield func(entryItem, error) bool) {
 	var entries []*entry
 	var failures map[string]error
-	q := m.begin(ctx, m.switches.Query(ctx, extension.ReadOptions(options)), "")
+	q := m.begin(ctx, m.switches.Query(ctx, o), "")
 	if err := m.await(ctx, &q, func() error {
 		failures = nil
 		for key, k := range m.marks {
