@@ -10,8 +10,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-// features compares hits of caches that have one option each with those of a cache that has none: what is set, and has nothing to do for a hit,
-// must cost next to nothing.
+// features compares the hits of caches that have one option each with those of a cache that has none, in paired turns.
+// An option that has no work to do for a hit must cost almost nothing.
 func features(ctx context.Context, server *redistest.Server, rounds int) ([]row, error) {
 	const n = 1024
 	data, err := bare(server)
@@ -79,35 +79,45 @@ func features(ctx context.Context, server *redistest.Server, rounds int) ([]row,
 			}
 		}}
 	}
-	client, _, err := open(ctx, server, 0, nearcache.Config[*product]{})
+	client, unused, err := open(ctx, server, 0, nearcache.Config[*product]{})
 	if err != nil {
 		return nil, err
 	}
 	defer client.Close(ctx)
+	if err := unused.Close(ctx); err != nil { // its prefix overlaps that of the tagged cache
+		return nil, err
+	}
 	tagged, err := warmTagged(ctx, client, ids)
 	if err != nil {
 		return nil, err
 	}
-	contenders = append(contenders, contender{"an item of a Tagged, with one tag", func(worker, count int) {
+	taggedHit := contender{"tagged", func(worker, count int) {
 		for i := range count {
 			if p, err := tagged.Get(ctx, ids[(i+worker*n/2)&(n-1)]); err != nil || p.Name == "" {
 				panic(err)
 			}
 		}
-	}})
-	medians := race(contenders, 1, rounds)
-	plain := medians[cases[0].name]
-	rows := []row{{what: "a hit with nothing set", figure: thousandths(plain)}}
+	}}
+	plain := contenders[0]
+	plainTime := race(contenders[:1], 1, rounds)[plain.name]
+	rows := []row{{what: "a hit with nothing set", figure: thousandths(plainTime)}}
 	for i, feature := range cases[1:] {
-		more, objects := float64(medians[feature.name]-plain)/1000, allocations(contenders[i+1])
-		r := row{what: feature.name, figure: fmt.Sprintf("%+.1f ns, %.2f allocations", more, objects)}
+		c := contenders[i+1]
+		addedNanoseconds := (pairedRatio(c, plain, 1, rounds) - 1) * float64(plainTime) / 1000
+		objects := allocations(c)
+		r := row{what: feature.name, figure: fmt.Sprintf("%+.1f ns, %.2f allocations", addedNanoseconds, objects)}
 		if !feature.works {
-			r.target, r.met = "10 ns, 0 allocations", more < 10 && objects < 0.01
+			r.target, r.met = "10 ns, 0 allocations", addedNanoseconds < 10 && objects < 0.01
 		}
 		rows = append(rows, r)
 	}
-	last := contenders[len(contenders)-1]
-	return append(rows, row{what: last.name, figure: fmt.Sprintf("%+.1f ns, %.2f allocations", float64(medians[last.name]-plain)/1000, allocations(last))}), nil
+	plainHits, objects := pairedRatio(taggedHit, plain, 1, rounds), allocations(taggedHit)
+	return append(rows,
+		atMost("a hit with one tag, against a plain hit", plainHits, 3.5, ""),
+		requiredAtMost(plainHits, 5),
+		row{what: "its allocations", figure: fmt.Sprintf("%.2f", objects)},
+		required("0", objects < 0.01),
+	), nil
 }
 
 // warmTagged returns a cache with one tag for each sixteen items, all of which L1 serves.
