@@ -9,7 +9,7 @@ import (
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-// These are the recipes of docs/cache-aside.md that rely on more than one documented call.
+// These are the recipes of docs/adopting.md and docs/design/porting.md that rely on more than one documented call.
 
 func TestRecipeBatchLoaderInContext(t *testing.T) {
 	type loaderKey struct{}
@@ -28,20 +28,6 @@ func TestRecipeBatchLoaderInContext(t *testing.T) {
 				t.Errorf("GetMany returned %v, %v", items, err)
 			}
 		}
-	})
-}
-
-func TestRecipeCacheForFirstByte(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		server := StartMemory(t)
-		options := OptionsFor(server)
-		options.Prefixes = []string{nearcache.AllKeys}
-		source := NewSource(map[string]string{"rice/7": "10"})
-		cache := NewCache(t, Open(t, options), nearcache.Config[string]{Prefix: "p", Load: source.Load})
-		Warm(t, cache, "rice/7", "10")
-		source.Set("rice/7", "12")
-		server.Do(t, "DEL", "price/7")
-		Want(t, cache, "rice/7", "12", nearcache.Fresh())
 	})
 }
 
