@@ -31,7 +31,8 @@ import (
 // One read computes each nested value once, even if that value is not kept. Only a nested read with a bound of its own may compute it again.
 //
 // A hit succeeds even if ctx has ended. Otherwise Get returns when ctx ends, and the computation goes on as a load
-// does: see docs/loaders.md.
+// does: see https://github.com/go-nearcache/nearcache/blob/main/docs/loaders.md#the-contract.
+//
 // A value that depends on itself fails with nearcache.ErrLoadCycle.
 func (c *Cache[K, V]) Get(ctx context.Context, key K, options ...nearcache.ReadOption) (V, error) {
 	// This is the hit path. It must not allocate or block: measure changes with "make bench".

@@ -7,7 +7,8 @@
 //
 // [Attach] supports clients for one server, Sentinel, Cluster and Ring. [AttachWithOptions] takes all options, and
 // [Near.Client] serves typed caches. [NewHook] offers the same cache to frameworks that hide their client.
-// docs/adopting.md has the steps, and the workloads that seldom hit.
+// The manual has the steps, and the workloads that seldom hit:
+// https://github.com/go-nearcache/nearcache/blob/main/docs/adopting.md#drop-in-clients.
 //
 // # Guarantees
 //
@@ -88,5 +89,6 @@
 //   - In a cluster, [NewHook] caches replies for at most a second, and misses Pub/Sub messages and the commands inside
 //     Watch. If several clients share one such hook, their clones and AutoPipeliners get no hits.
 //
-// docs/design/limits.md has the limits that both drop-in clients share.
+// The manual has the limits that both drop-in clients share:
+// https://github.com/go-nearcache/nearcache/blob/main/docs/design/limits.md#drop-in-clients.
 package goredis

@@ -1,5 +1,5 @@
 // Package nearcachetest helps to test programs that use nearcache. It has an in-memory Redis, fault injection, and
-// assertions about staleness. docs/testing.md is the guide.
+// assertions about staleness. The guide is https://github.com/go-nearcache/nearcache/blob/main/docs/testing.md.
 //
 // # Without a server
 //

@@ -11,7 +11,8 @@
 //   - Announcements that cannot be delivered do not block other keys. With a *nearcache.Client and the package postgres they are
 //     retried apart from new ones. Otherwise they can delay those by about a second for each 1,000.
 //   - With a *nearcache.Client and the package postgres, a relay deletes only keys under the prefixes of the relays' clients.
-//     A transaction's invalidations then also take effect in their order, within the limits of docs/postgres.md.
+//     A transaction's invalidations then also take effect in their order, with the exceptions that
+//     [github.com/go-nearcache/nearcache/source/postgres] lists.
 //
 // The commit does not wait for the invalidation. Until the relay has delivered it, usually within 50 ms, reads may return the old
 // value. A writer that must read its own change calls Delete after the commit, too.

@@ -1,6 +1,7 @@
 // Package telemetry reports a nearcache client's metrics and spans to OpenTelemetry, and propagates the trace context
 // in bus messages. The library's other packages call it. A program only passes its providers in the client's options,
-// or sets the global providers. docs/observability.md says what a good value of each metric is.
+// or sets the global providers. The manual says what a good value of each metric is:
+// https://github.com/go-nearcache/nearcache/blob/main/docs/observability.md#metrics.
 //
 // # Guarantees
 //

@@ -18,7 +18,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// costOfTelling is what it costs the server to tell one client of one change. docs/fleets.md plans with the same figure.
+// costOfTelling is the server's CPU time for sending one invalidation to one client. "Sizing the servers" in
+// docs/design/costs.md uses the same figure.
 const costOfTelling = 2 * time.Microsecond
 
 // mostRows is the most prefixes that the text output lists.

@@ -1,5 +1,7 @@
 // Command migrate-cache-aside runs two releases of a service on the same keys: one with its own cache-aside code (before.go),
-// and one with a typed cache (after.go). docs/cache-aside.md explains the steps.
+// and one with a typed cache (after.go). The manual explains the steps:
+// https://github.com/go-nearcache/nearcache/blob/main/docs/adopting.md#replacing-cache-aside.
+//
 // It connects to REDIS_ADDR (host:port or a redis:// URL), or to a local Redis.
 package main
 

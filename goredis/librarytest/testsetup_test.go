@@ -18,7 +18,7 @@ import (
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
-// These tests run the set-ups of docs/migrating.md, with timeouts for a busy machine.
+// These tests run the set-ups of docs/testing.md#miniredis-and-redismock, with timeouts for a busy machine.
 
 func TestSetUpWithMiniredis(t *testing.T) {
 	server, ctx := miniredis.RunT(t), t.Context()

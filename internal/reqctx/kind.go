@@ -135,7 +135,7 @@ const (
 	sqlcQueries = ".Queries"
 )
 
-// kindsByName has the types whose kind cannot be told from their methods. docs/loaders.md lists them.
+// kindsByName has the types whose kind cannot be told from their methods. docs/design/loaders.md lists them.
 var kindsByName = map[string]kind{
 	"github.com/gin-gonic/gin.Context":       pooled,
 	"github.com/go-chi/chi.Context":          pooled,

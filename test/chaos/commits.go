@@ -64,7 +64,8 @@ type committedCache interface {
 	Delete(ctx context.Context, key string) error
 }
 
-// recipes are the rows of the table of writes in docs/guide.md that survive what is done here.
+// recipes are the ways to write that survive the faults of this test. They come from docs/guide.md#writes and
+// docs/recipes.md.
 func recipes() []recipe {
 	return []recipe{
 		{name: "delete", change: func(ctx context.Context, c *commits, cache committedCache, item int) error {

@@ -7,7 +7,7 @@
 //
 // # Fetches that overtake each other
 //
-// docs/coherence.md says when a reader may join a flight. A reader that may not join starts a new flight, which
+// docs/design/coherence.md says when a reader may join a flight. A reader that may not join starts a new flight, which
 // overtakes the older flight. The two commands can reach Redis in either order, so the older flight may find the newer
 // value. The older flight therefore invalidates the key before its readers return. Table.publish lists the steps of
 // that race. There are two exceptions:

@@ -11,7 +11,7 @@ import (
 
 const (
 	// pushesPerHit is the ratio of invalidations to hits above which a minute counts as costly. It is safely above the
-	// break-even point, where Redis uses as much CPU time as without any L1. See "Planning a fleet" in docs/fleets.md.
+	// break-even point, where Redis uses as much CPU time as without any L1. See docs/modes.md#the-break-even-point.
 	pushesPerHit = 2
 
 	// minCostlyPushes is the fewest invalidations in a costly minute. Fewer cost Redis under a thousandth of a core.

@@ -8,7 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A state says what a flight is doing. docs/architecture.md draws the transitions.
+// A state says what a flight is doing. docs/design/architecture.md draws the transitions.
 type state uint8
 
 const (

@@ -14,7 +14,7 @@
 //   - The primary's heartbeat is INFO replication. With each watermark t, the node records an offset requested at t or
 //     later, and the replication ID. No write acknowledged before t exceeds that offset.
 //   - The replica's heartbeat is the same. At reply n, all pushes up to the offset in reply n − 2 have been applied
-//     (fact 3 of docs/coherence.md).
+//     (fact 3 of docs/design/coherence.md).
 //   - The replica's watermark is the latest t whose offset it has delivered, under the same replication ID.
 //
 // A read goes to the replica only if that watermark satisfies it beforehand. ROLE or INFO precedes the read, and its

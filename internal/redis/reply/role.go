@@ -75,8 +75,8 @@ func ParseRole(reply any) Role {
 }
 
 // RoleDropsOutput reports whether ROLE can make the server drop pending replies and pushes, as Valkey 9 does with I/O
-// threads (fact 16 of docs/coherence.md). I/O threads can be enabled at any time, so only the product and version
-// decide.
+// threads (fact 16 of docs/design/coherence.md). I/O threads can be enabled at any time, so only the product and
+// version decide.
 func RoleDropsOutput(product, version string) bool {
 	if product == "redis" {
 		return version == valkeyCompatibilityVersion
