@@ -2,7 +2,8 @@ package localcache
 
 import "math/bits"
 
-// A budget divides MaxBytes into the fixed tables and the capacity for entries and for the tables that grow with them.
+// A budget divides MaxBytes. The stripes and the recent invalidations take a fixed part. The rest, capacity, is for
+// entries and for the tables that grow with them.
 type budget struct {
 	stripes  int64
 	capacity int64
@@ -16,7 +17,8 @@ func newBudget(maxBytes int64) budget {
 	return b
 }
 
-// Reserve charges the budget for memory that the caller holds outside the entries. A negative number releases it. An eighth of the budget always remains for entries.
+// Reserve charges the budget for memory that the caller holds outside the entries. A negative number releases it. An
+// eighth of the budget always remains for entries.
 func (c *Cache) Reserve(bytes int64) {
 	c.reserved.Add(bytes)
 	if bytes > 0 {
@@ -24,10 +26,12 @@ func (c *Cache) Reserve(bytes int64) {
 	}
 }
 
-// ReserveLazily is Reserve for a cleanup, which must not wake a goroutine of a testing/synctest bubble. Entries make room at the next fill or sweep.
+// ReserveLazily is [Cache.Reserve] without waking the maintenance goroutine. It is for a runtime.AddCleanup function,
+// which must not wake a goroutine of a testing/synctest bubble. Entries make room at the next fill or sweep.
 func (c *Cache) ReserveLazily(bytes int64) { c.reserved.Add(bytes) }
 
-// SetMaxBytes changes Options.MaxBytes. Entries above a smaller budget are evicted in the background. The fixed tables keep their size, and count against the new budget.
+// SetMaxBytes changes Options.MaxBytes. Entries above a smaller budget are evicted in the background. The fixed tables
+// keep their size, and count against the new budget.
 func (c *Cache) SetMaxBytes(maxBytes int64) error {
 	if err := (Options{MaxBytes: maxBytes}).validate(); err != nil {
 		return err
@@ -40,7 +44,8 @@ func (c *Cache) SetMaxBytes(maxBytes int64) error {
 	return nil
 }
 
-// tables is the memory of the index, the ghosts and the store, without the entries. The caller holds mu.
+// tables returns the bytes of the bookkeeping that grows with the entries: the index, the fingerprints of removed keys,
+// and ristretto's own tables. The caller holds mu.
 func (c *Cache) tables() int64 {
 	return c.index.bytes() + c.window.rejected.bytes() + c.window.evicted.bytes() + storeBytes(c.planned, c.peak)
 }
@@ -50,10 +55,11 @@ func (c *Cache) fixed() int64 {
 	return c.maxBytes - c.budget.capacity + c.reserved.Load() + c.tables()
 }
 
-// capacity is what is left for entries. The caller holds mu.
+// capacity returns the bytes that entries may use. The caller holds mu.
 func (c *Cache) capacity() int64 { return max(c.maxBytes-c.fixed(), c.budget.capacity/8) }
 
-// room splits the capacity. The maintenance goroutine fits the entries into room, and slack absorbs fills until it runs. The caller holds mu.
+// room splits the capacity in two. The maintenance goroutine evicts until the entries fit into room. slack holds the
+// fills that arrive before that goroutine runs. The caller holds mu.
 func (c *Cache) room() (room, slack int64) {
 	const slackShare = 64
 	capacity := c.capacity()
@@ -62,7 +68,8 @@ func (c *Cache) room() (room, slack int64) {
 
 func powerOfTwoUpTo(n int64) int64 { return 1 << (bits.Len64(uint64(n)) - 1) }
 
-// allocated returns the allocator's size class for an object of n bytes. Growing a slice rounds its capacity up to that class.
+// allocated returns the allocator's size class for an object of n bytes. Growing a slice rounds its capacity up to that
+// class.
 func allocated(n int) int64 {
 	return int64(cap(append([]byte(nil), make([]byte, n)...)))
 }

@@ -10,11 +10,12 @@ import (
 
 // Options configures a [Cache].
 type Options struct {
-	// MaxBytes is the budget of the whole cache in bytes. It covers the declared cost of values, the overhead of entries, and the fixed tables.
-	// Zero means 64 MiB. The minimum is 1 MiB, and the maximum is 1 TiB.
+	// MaxBytes is the budget of the whole cache in bytes. It covers the declared cost of values, the overhead of
+	// entries, and the fixed tables. Zero means 64 MiB. The minimum is 1 MiB, and the maximum is 1 TiB.
 	//
-	// The fixed tables are ristretto's queue (290 KiB), the generations of the stripes (8 KiB to 512 KiB) and the recent invalidations (40 KiB).
-	// The index and ristretto's maps and counters grow with the number of entries, by about 220 bytes each.
+	// The fixed tables are ristretto's queue (290 KiB), the generations of the stripes (8 KiB to 512 KiB) and the
+	// recent invalidations (40 KiB). The index and ristretto's maps and counters grow with the number of entries, by
+	// about 220 bytes each.
 	MaxBytes int64
 }
 
@@ -39,19 +40,19 @@ func (o Options) validate() error {
 	return nil
 }
 
-// lastEpoch is process-wide, so an epoch also identifies its shard and cache.
+// lastEpoch is the latest epoch number in use. All shards of the process draw from it, so no two share an epoch.
 var lastEpoch atomic.Uint64
 
-// Cache holds entries of any type under one byte budget. A [View] reads and fills values, and a [Shard] decides which may be served.
-// All three types are safe for concurrent use.
+// Cache holds entries of any type under one byte budget. A [View] reads and fills values, and a [Shard] decides which
+// may be served. All three types are safe for concurrent use.
 type Cache struct {
-	// Read by every hit and written seldom.
+	// Every hit reads these fields. The padding below separates them from the CPU cache lines that fills write.
 	index    index
-	stripes  []atomic.Uint64            // generations
-	shards   atomic.Pointer[shardTable] // nil: closed
+	stripes  []atomic.Uint64            // one generation (a count of invalidations) for each group of keys
+	shards   atomic.Pointer[shardTable] // nil after Close
 	maxBytes int64
 	budget   budget
-	reserved atomic.Int64 // see Reserve
+	reserved atomic.Int64 // bytes that callers have charged with Reserve
 
 	_ [64]byte
 
@@ -61,13 +62,13 @@ type Cache struct {
 	window  window
 	backlog backlog
 
-	hand, handCredit int  // see collectHits
-	hasTwins         bool // see NewTwinView
+	hand, handCredit int  // the index page that collectHits is at, and how many entries it may still visit
+	hasTwins         bool // NewTwinView was called, so reportHits must look for twins
 
-	planned   int    // entries that the store was opened for
-	plannedAt uint64 // the number of fills at that time
-	peak      int    // the most entries that it has held
-	halfFull  bool   // whether eviction is near enough for frequencies to matter
+	planned   int    // the number of entries that ristretto's counters were sized for
+	plannedAt uint64 // the count of fills when planned was set
+	peak      int    // the most entries that the current ristretto cache has held
+	halfFull  bool   // eviction is near, so ristretto needs to know the access frequencies
 
 	removed [removalReasons]uint64
 	fills   [fillResults]uint64
@@ -91,7 +92,8 @@ type Cache struct {
 	closing                      sync.Once
 }
 
-// New returns an empty cache, or an error that names the invalid option. The cache owns three goroutines until [Cache.Close].
+// New returns an empty cache, or an error that names the invalid option. The cache owns three goroutines until
+// [Cache.Close].
 func New(o Options) (*Cache, error) {
 	o = o.withDefaults()
 	if err := o.validate(); err != nil {
@@ -126,8 +128,9 @@ func (c *Cache) stripe(k Key) *atomic.Uint64 {
 
 func (c *Cache) closed() bool { return c.shards.Load() == nil }
 
-// Wait blocks until the background work of earlier calls is done: dead entries are swept, and ristretto has applied the deletions and due admissions.
-// It is for tests and measurements. Reads do not need it, because a fill is visible when it returns.
+// Wait blocks until the background work of earlier calls is done. Unservable entries are then deleted, and ristretto
+// has applied the deletions and the admissions that were due. Wait is for tests and measurements. Reads do not need it,
+// because a fill is visible when it returns.
 func (c *Cache) Wait() {
 	select {
 	case c.waitBegins <- struct{}{}:
@@ -136,8 +139,8 @@ func (c *Cache) Wait() {
 	}
 }
 
-// Close drops all entries and waits for the cache's goroutines to stop. It may be called at any time, and more than once.
-// Operations in progress end normally. Afterwards Get misses, Fill is refused and Invalidate does nothing.
+// Close drops all entries and waits for the cache's goroutines to stop. It may be called at any time, and more than
+// once. Operations in progress end normally. Afterwards Get misses, Fill is refused and Invalidate does nothing.
 func (c *Cache) Close() {
 	c.closing.Do(func() {
 		c.shardsMu.Lock()

@@ -2,11 +2,14 @@ package localcache
 
 import "unsafe"
 
-// Carry returns the value of k if it may be stored again under t, merged with new data. The entry must have the generation and epoch of t.
-// Then no invalidation of k began between the two tokens, and a later one invalidates the fill under t.
-// This lets one key hold a set of values, where each addition refills the whole set. The value may have expired. It is shared and must not be modified.
+// Carry returns the cached value of k, if the caller may merge it with new data and fill the result under t. One key
+// can thus hold a set of values, where each addition refills the whole set.
 //
-// Carry often returns nil for an entry that [View.Get] would serve: a later invalidation of another key in the stripe is enough.
+// The entry must be of t's epoch, and k must not have been invalidated since t was taken. A later invalidation cancels
+// the fill under t. The value may have expired. It is shared and must not be modified.
+//
+// Carry often returns nil for an entry that [View.Get] would serve: a later invalidation of another key in the stripe
+// is enough.
 func (v *View[V]) Carry(k Key, t Token) *V { return (*V)(v.carry(k, t)) }
 
 func (v *view) carry(k Key, t Token) unsafe.Pointer {
@@ -16,7 +19,8 @@ func (v *view) carry(k Key, t Token) unsafe.Pointer {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// A resident entry has not been invalidated since its own token. If t is current, k has not been invalidated since t either.
+	// A resident entry has not been invalidated since its own token. If t is current, k has not been invalidated since
+	// t either.
 	e := c.index.find(k)
 	if e == nil || e.view != v.id || e.origin != originOf(t.epoch, t.shard.index) || t.stripe.Load() != t.generation {
 		return nil

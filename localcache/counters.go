@@ -7,9 +7,11 @@ import (
 	"unsafe"
 )
 
-// lookupCounters count the read results of a view. They are striped, so readers of one key seldom write to the same CPU cache line.
+// lookupCounters count the read results of a view. They are striped, so readers of one key seldom write to the same CPU
+// cache line.
 type lookupCounters struct {
-	// cells is allocated once, at the first hit, because a client may have thousands of unread caches. grown publishes it.
+	// cells is allocated at the first hit, because a client may have thousands of unread caches. Until grown is set,
+	// reads count in first.
 	cells []counterCell
 	grown atomic.Bool
 	first counterCell
@@ -34,7 +36,8 @@ func (t *lookupCounters) cell() *counterCell {
 	return t.pick()
 }
 
-// pick chooses a cell by the caller's stack address. Concurrent goroutines have different stacks, so they seldom share a cell even when they read one key.
+// pick chooses a cell by the caller's stack address. Concurrent goroutines have different stacks, so they seldom share
+// a cell even when they read one key.
 func (t *lookupCounters) pick() *counterCell {
 	var here byte
 	stack := uint64(uintptr(unsafe.Pointer(&here))) / smallestStack

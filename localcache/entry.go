@@ -11,7 +11,8 @@ type entry[V any] struct {
 	value  V
 }
 
-// value returns the address of the value in the header's entry. No type needs padding after a whole cache line.
+// value returns the address of the value that follows the header in its entry. The header has 64 bytes, so no value
+// type needs padding before it.
 func (h *header) value() unsafe.Pointer { return unsafe.Add(unsafe.Pointer(h), unsafe.Sizeof(*h)) }
 
 // header fills one CPU cache line. It is immutable except for its list pointers and hit count.
@@ -20,9 +21,10 @@ type header struct {
 	origin   origin  // the shard and its epoch, from the token
 	deadline Instant // not served at or after it
 
-	newer, older *header // in the window, and nil outside of it
+	newer, older *header // links of the LRU window's list; nil outside the window
 
-	// seen holds the fill time and, in the low bits, the hits not yet reported to the store. Reads count without a lock; a lost hit is harmless.
+	// seen holds the fill time and, in the low bits, the hits not yet reported to the store. Reads count without a
+	// lock; a lost hit is harmless.
 	seen atomic.Uint64
 
 	view   uint32
@@ -76,15 +78,15 @@ func originOf(epoch uint64, shard uint32) origin { return origin(epoch<<shardBit
 func (o origin) epoch() uint64 { return uint64(o) >> shardBits }
 func (o origin) shard() int    { return int(o % maxShards) }
 
-// removalReason is why an entry left.
+// removalReason says why an entry was removed from the cache.
 type removalReason uint8
 
 const (
-	removedCapacity    removalReason = iota // evicted by the store
+	removedCapacity    removalReason = iota // evicted to make room
 	removedExpired                          // its deadline had passed
-	removedRejected                         // not admitted by the store, or shed before it could judge
+	removedRejected                         // not admitted by ristretto, or dropped from the window in a flood of fills
 	removedInvalidated                      // by Invalidate
-	removedFlushed                          // of an epoch that has ended, or of a view or cache that was closed
+	removedFlushed                          // its epoch has ended, or its view or cache was closed
 	removedReplaced                         // a later fill took its place
 	removalReasons
 )

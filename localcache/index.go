@@ -9,21 +9,22 @@ import (
 
 // An index finds entries by their keys. Reads take no lock. Changes are made under [Cache.mu].
 //
-// It is an extendible hash table: a directory in which several slots may point to one page. A full page is split in two, so the index grows
-// by a few KiB at a time and is never copied whole. A reader that holds a page from before a split sees the state at the start of its read.
+// It is an extendible hash table: a directory in which several slots may point to one page. A full page is split in
+// two, so the index grows by a few KiB at a time and is never copied whole. A reader that holds a page from before a
+// split sees the state at the start of its read.
 type index struct {
 	directory []atomic.Pointer[page]
 	pages     []*page
 
-	// deepest masks the address bits of the deepest page. The directory repeats itself after the slots that it selects.
-	// So a cache that is far from full reads only a few CPU cache lines of the directory.
+	// deepest masks the hash bits that the most often split page needs. Beyond those bits, the directory only repeats
+	// itself. With the mask, reads of a nearly empty cache touch only a few CPU cache lines of the directory.
 	deepest atomic.Uint64
 }
 
 // A page fills 4 KiB, including the allocator's eight bytes. Its buckets are aligned to CPU cache lines.
 type page struct {
-	number  uint32 // in index.pages
-	depth   uint8  // how many low bits of the address all entries of the page share
+	number  uint32 // the page's position in index.pages
+	depth   uint8  // how many low bits of Key.lo all entries of the page share
 	_       [51]byte
 	buckets [pageBuckets]bucket
 }
@@ -37,7 +38,8 @@ const (
 	directoryShare = 16 << 10
 )
 
-// A bucket fills one CPU cache line. Each entry has a byte in tags, which is 0 if there is no entry.
+// A bucket fills one CPU cache line. tags has one byte of hash for each entry, so a lookup skips other keys without
+// loading them. The byte of a free slot is 0.
 type bucket struct {
 	tags    atomic.Uint64
 	entries [bucketEntries]atomic.Pointer[header]
@@ -65,21 +67,24 @@ func (k Key) buckets() [2]int {
 func (k Key) tag() uint64 { return k.hi>>32&0xff | 1 }
 
 const (
-	lowBits  = 0x0001010101010101 // of the tags of the seven entries
+	lowBits  = 0x0001010101010101 // the lowest bit of each of a bucket's seven tag bytes
 	highBits = 0x0080808080808080
 )
 
-// first returns the most likely bucket of k. During a split it may be in the wrong half. first and guess are short enough to be inlined into each read.
+// first returns the bucket in which k most likely is. During a page split the bucket may be wrong, so a caller that
+// misses must call find. first and guess are short enough to be inlined into each read.
 func (ix *index) first(k Key) *bucket {
 	return ix.directory[k.lo&ix.deepest.Load()].Load().bucket(k.lo * goldenRatio >> 32 * pageBuckets >> 32)
 }
 
-// bucket returns &p.buckets[i] for a non-nil page. It avoids the compiler's nil check, which would load another cache line.
+// bucket returns &p.buckets[i] for a non-nil page. It avoids the compiler's nil check, which would load another cache
+// line.
 func (p *page) bucket(i uint64) *bucket {
 	return (*bucket)(unsafe.Add(unsafe.Pointer(p), unsafe.Offsetof(p.buckets)+uintptr(i)*unsafe.Sizeof(p.buckets[0])))
 }
 
-// guess returns an entry that has the tag, if there is one.
+// guess returns an entry with the given tag byte, if the bucket has one. The result may be nil or another key's entry,
+// so the caller compares the key.
 func (b *bucket) guess(tag uint64) *header {
 	return b.entries[bits.TrailingZeros64(matches(b.tags.Load()^tag*lowBits)|1<<(8*bucketEntries-8))/8].Load()
 }
@@ -107,10 +112,11 @@ func (ix *index) find(k Key) *header {
 // has reports whether e is the current entry of its key.
 func (ix *index) has(e *header) bool { return ix.find(e.key()) == e }
 
-// matches returns the highest bit of each byte that is 0, and of some others above one.
+// matches finds the zero bytes of tags, and sets the highest bit of each in the result. A byte above a zero byte can be
+// a false match.
 func matches(tags uint64) uint64 { return (tags - lowBits) &^ tags & highBits }
 
-// slotOf returns the slot of e in the bucket, or bucketEntries.
+// slotOf returns the slot of e in the bucket, or bucketEntries if e is not there.
 func (b *bucket) slotOf(e *header) int {
 	for i := range b.entries {
 		if b.entries[i].Load() == e {
@@ -120,7 +126,7 @@ func (b *bucket) slotOf(e *header) int {
 	return bucketEntries
 }
 
-// free returns a free slot, or bucketEntries.
+// free returns a free slot, or bucketEntries if the bucket is full.
 func (b *bucket) free() int {
 	return bits.TrailingZeros64(matches(b.tags.Load())|1<<(8*bucketEntries)) / 8
 }
@@ -130,7 +136,8 @@ func (b *bucket) set(i int, e *header, tag uint64) {
 	b.tags.Store(b.tags.Load()&^(0xff<<(8*i)) | tag<<(8*i))
 }
 
-// add inserts an entry whose key is absent. If the page is full and cannot be split, add returns a victim to remove first.
+// add inserts an entry whose key is absent. If the page is full and cannot be split, add returns a victim to remove
+// first.
 func (ix *index) add(e *header) (victim *header) {
 	k := e.key()
 	buckets := k.buckets()
@@ -148,7 +155,8 @@ func (ix *index) add(e *header) (victim *header) {
 	}
 }
 
-// room returns one of the two buckets and a free slot in it, or bucketEntries.
+// room finds a free slot in one of a key's two buckets, and may move another entry for that. free is bucketEntries if
+// both buckets stay full.
 func (p *page) room(buckets [2]int) (b, free int) {
 	for _, b := range buckets {
 		if free := p.buckets[b].free(); free < bucketEntries {
@@ -161,7 +169,8 @@ func (p *page) room(buckets [2]int) (b, free int) {
 	return buckets[1], p.makeRoom(buckets[1])
 }
 
-// makeRoom moves an entry of a full bucket to its alternate bucket, and returns the freed slot or bucketEntries. A concurrent read of that entry may miss.
+// makeRoom moves an entry of a full bucket to its alternate bucket, and returns the freed slot or bucketEntries. A
+// concurrent read of that entry may miss.
 func (p *page) makeRoom(b int) int {
 	from := &p.buckets[b]
 	for i := range from.entries {
@@ -177,7 +186,7 @@ func (p *page) makeRoom(b int) int {
 	return bucketEntries
 }
 
-// split replaces a page by two. The low bits of the address are those that all its entries share.
+// split replaces a full page by two pages. low is the low bits of Key.lo that all entries of the page share.
 func (ix *index) split(p *page, low uint64) {
 	halves := [2]*page{{number: p.number, depth: p.depth + 1}, {number: uint32(len(ix.pages)), depth: p.depth + 1}}
 	for b := range p.buckets {
@@ -245,7 +254,8 @@ func (ix *index) locate(e *header) (*bucket, int) {
 	return b, i
 }
 
-// snapshot returns all pages as they are. Each entry is in one of them, however the index changes afterwards.
+// snapshot returns a copy of the list of pages. Each current entry is in exactly one of those pages, even after later
+// splits.
 func (ix *index) snapshot() []*page { return slices.Clone(ix.pages) }
 
 // all yields the entries of a page.

@@ -17,7 +17,7 @@ const (
 	Expired
 	// EpochOver: its shard has begun another epoch, or is suspended.
 	EpochOver
-	// Invalidated is no longer reported, because an invalidation removes the entry before it returns.
+	// Invalidated is never reported, because an invalidation removes the entry before it returns.
 	Invalidated
 )
 
@@ -40,10 +40,10 @@ type Info struct {
 	Key      Key
 	State    State
 	Age      time.Duration // since it was filled
-	Deadline Instant       // Never: none
+	Deadline Instant       // Never if the entry does not expire
 	Epoch    uint64
-	AsOf     Instant // of its shard; meaningless when State is EpochOver
-	Sealed   bool    // always true: invalidations of other keys do not matter to an entry
+	AsOf     Instant // its shard's watermark; meaningless when State is EpochOver
+	Sealed   bool    // always true; the field exists for compatibility
 	Cost     int64   // bytes charged to the budget
 }
 
@@ -53,7 +53,8 @@ func (v *view) Peek(k Key) (Info, bool) {
 	return info, ok
 }
 
-// PeekValue is [View.Peek] with the value, whose address tells whether it is the one that an earlier Get returned.
+// PeekValue is [View.Peek] that also returns the value. Compare the pointer with the result of an earlier Get to tell
+// whether the entry was replaced.
 func (v *View[V]) PeekValue(k Key) (*V, Info, bool) {
 	value, info, ok := v.peek(k)
 	return (*V)(value), info, ok
@@ -71,7 +72,7 @@ func (v *view) peek(k Key) (value unsafe.Pointer, info Info, ok bool) {
 	return e.value(), info, true
 }
 
-// describe reports false if the cache has been closed.
+// describe returns the Info of an entry, or false if the cache is closed.
 func (c *Cache) describe(e *header, now Instant) (Info, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

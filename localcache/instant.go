@@ -14,7 +14,8 @@ const Never Instant = math.MaxInt64
 
 // base carries a monotonic reading, so time.Since reads only the monotonic clock.
 //
-// base is the Unix epoch, so every reading is later than the zero Instant, which means "not yet". This also holds in a synctest bubble, which starts in 2000.
+// base is the Unix epoch, so every reading is later than the zero Instant, which means "not yet". This also holds in a
+// synctest bubble, which starts in 2000.
 var base = func() time.Time {
 	now := time.Now()
 	return now.Add(-time.Duration(now.UnixNano()))
@@ -23,8 +24,9 @@ var base = func() time.Time {
 // Now reads the monotonic clock once.
 func Now() Instant { return Instant(time.Since(base)) }
 
-// At converts a time with a monotonic reading, such as one from [time.Now]. A parsed, decoded or rounded time has none and is converted through the wall clock.
-// The result is then off by any adjustment of the wall clock since the process started.
+// At converts a time with a monotonic reading, such as one from [time.Now]. A parsed, decoded or rounded time has none
+// and is converted through the wall clock. The result is then off by any adjustment of the wall clock since the process
+// started.
 func At(t time.Time) Instant { return Instant(t.Sub(base)) }
 
 // Add returns the instant d later. It stops at [Never] instead of overflowing.

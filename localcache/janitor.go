@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// sweepInterval bounds how long an expired entry occupies memory. Sweeping a million entries takes about 0.1 s.
-// A slow sweep extends the interval to sweepShare times its own duration.
+// sweepInterval is the time between two scans for expired entries, so it bounds how long they occupy memory. A scan of
+// a million entries takes about 0.1 s. A slow scan extends the interval to sweepShare times its own duration.
 const (
 	sweepInterval = 10 * time.Second
 	sweepShare    = 100
@@ -33,8 +33,9 @@ func (c *Cache) maintain() {
 		case <-timer.C:
 			sweep = true
 		}
-		signaled(c.drainRequests)               // this run serves it
-		if signaled(c.sweepRequests) || sweep { // first, so that dead entries do not compete with new ones
+		signaled(c.drainRequests) // discard a pending request, because drainBacklog runs below
+		// Sweep first, so that unservable entries do not compete with new entries for admission.
+		if signaled(c.sweepRequests) || sweep {
 			start := Now()
 			c.sweep()
 			timer.Reset(max(sweepInterval, sweepShare*Now().Sub(start)))
@@ -57,7 +58,8 @@ func signaled(requests <-chan struct{}) bool {
 	}
 }
 
-// sweep removes every entry that can never be served again. Reads remove nothing, because the fill that follows a miss replaces the dead entry.
+// sweep removes every entry that can never be served again. Reads remove nothing, because the fill that follows a miss
+// replaces the dead entry.
 func (c *Cache) sweep() {
 	c.shardsMu.Lock()
 	closedViews := maps.Clone(c.closedViews)
@@ -78,18 +80,19 @@ func (c *Cache) sweep() {
 	}
 }
 
-// pages returns the pages of the index as they are.
+// pages returns a snapshot of the index's list of pages.
 func (c *Cache) pages() []*page {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.index.snapshot()
 }
 
-// visit calls each for the entries of a page under mu, so fills and invalidations wait for one page only. It returns false if the cache is closed.
+// visit calls each for the entries of a page under mu, so fills and invalidations wait for one page only. It returns
+// false if the cache is closed.
 func (c *Cache) visit(p *page, each func(*header)) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	split := c.index.pages[p.number] != p // then its entries may have left the new pages since
+	split := c.index.pages[p.number] != p // A page that was split is an outdated copy, which may list removed entries.
 	for e := range p.all {
 		if !split || c.index.has(e) {
 			each(e)
@@ -98,7 +101,8 @@ func (c *Cache) visit(p *page, each func(*header)) bool {
 	return !c.closed()
 }
 
-// sweepEntry drops a dead entry. It decrements a saturated hit count, so only entries that are still read rank first in [Shard.Kept].
+// sweepEntry removes an entry that can never be served again. For a live entry, it lowers a saturated hit count, so
+// that only entries that are still read rank first in [Shard.Kept].
 func (c *Cache) sweepEntry(e *header, now Instant, closedViews map[uint32]struct{}) {
 	table := c.shards.Load()
 	_, closed := closedViews[e.view]

@@ -5,8 +5,12 @@ import (
 	"time"
 )
 
-// A fill checks the token's generation and inserts the entry. An invalidation increments the generation and removes the entry.
-// Each is one short critical section, so their steps cannot interleave.
+// A fill checks the token's generation and inserts the entry. An invalidation increments the generation and removes the
+// entry. Each is one short critical section under Cache.mu. Otherwise this could happen:
+//
+//  1. A fill finds its token's generation current.
+//  2. An invalidation increments the generation, and finds no entry to remove.
+//  3. The fill inserts the old value, which stays until it expires.
 
 // put inserts an entry if its token's generation is current, and counts the fill.
 func (c *Cache) put(e *header, t Token, closed *atomic.Bool) (result FillResult) {
@@ -36,14 +40,15 @@ func (c *Cache) put(e *header, t Token, closed *atomic.Bool) (result FillResult)
 			c.evictOriginal(victim, e)
 		}
 	}
-	// If the slack is used up, the window sheds as much as this fill adds. A flood then costs hits, but neither memory nor time.
-	// A shed key is no ghost: the store has not judged it, so its return says nothing about the right size of the window.
+	// If fills outpace the maintenance goroutine and exceed the budget, drop as many bytes of the window's oldest
+	// entries as this fill adds. A flood of fills then costs hits, but neither memory nor time. The dropped keys do not
+	// enter window.rejected: ristretto has not judged them, so their return says nothing about the window's size.
 	for shed := int64(0); shed < e.cost() && c.window.entries > 0 && c.used()+min(e.cost(), slack/2) > room+slack; {
 		oldest := c.leastRecent()
 		shed += oldest.cost()
 		c.drop(oldest, removedRejected)
 		c.evictOriginal(oldest, e)
-		c.backlog.accessed(oldest, 1) // its miss
+		c.backlog.accessed(oldest, 1) // ristretto still counts the miss that led to this entry
 	}
 	c.entries++
 	c.bytes += e.cost()
@@ -61,7 +66,8 @@ func (c *Cache) drop(e *header, why removalReason) {
 	c.release(e, why)
 }
 
-// release takes an entry that has left the index out of the window, or queues its deletion from the store. The caller holds mu.
+// release takes an entry that has left the index out of the window, or queues its deletion from the store. The caller
+// holds mu.
 func (c *Cache) release(e *header, why removalReason) {
 	if e.inWindow() {
 		c.window.remove(e)
@@ -82,7 +88,8 @@ func (c *Cache) countRemoval(e *header, why removalReason) {
 // invalidate increments the generation of the key's stripe and removes the key's entry.
 func (c *Cache) invalidate(k Key, cause Cause) (evicted bool) {
 	c.beforeLock(k)
-	// The stripe and the bucket are seldom in the CPU cache when a push arrives. Loading both before the lock overlaps the two cache misses.
+	// The stripe and the bucket are seldom in the CPU cache when a push arrives. Loading both before the lock overlaps
+	// the two cache misses.
 	stripe := c.stripe(k)
 	stripe.Load()
 	c.index.first(k).tags.Load()
@@ -101,7 +108,8 @@ func (c *Cache) invalidate(k Key, cause Cause) (evicted bool) {
 		return false
 	case e.deadline <= Now().Add(ttlRounding):
 		c.drop(e, removedExpired)
-		if cause == Broadcast || cause == Local { // a push probably reports the same expiry in Redis
+		// An invalidation from Redis is not counted here, because it probably reports the same expiry.
+		if cause == Broadcast || cause == Local {
 			c.absent[cause]++
 		}
 	case cause == uncounted:
@@ -113,5 +121,5 @@ func (c *Cache) invalidate(k Key, cause Cause) (evicted bool) {
 	return true
 }
 
-// ttlRounding is how long before its entry a key may expire in Redis, which reports TTLs in milliseconds.
+// ttlRounding is how much earlier a key may expire in Redis than in L1, because Redis reports TTLs in milliseconds.
 const ttlRounding = time.Millisecond

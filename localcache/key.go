@@ -5,15 +5,16 @@ import "math/bits"
 // Key is the 128-bit hash of a user's key under the seeds of one [View]; see [View.Key]. Keys are comparable and can be
 // kept and reused, but mean nothing to another view or another process.
 //
-// One half addresses the store, which has 64-bit keys. Every read verifies the other half, so two keys share an entry only if all 128 bits collide.
-// With 64 bits, a cache of a hundred million keys would serve a wrong value with a probability of about 1 in 3,700.
+// Every read verifies both halves, so two keys share an entry only if all 128 bits collide. With 64 bits, a cache of a
+// hundred million keys would serve a wrong value with a probability of about 1 in 3,700.
 type Key struct {
 	hi, lo uint64
 }
 
 // Part maps the key to one of n partitions, for callers that stripe their own locks. n must be a power of two.
 func (k Key) Part(n int) int {
-	// The low bits of hi pick the stripe and must not pick the part as well: keys of one part would then share few stripes.
+	// Use the high bits of hi, because the low bits select the stripe. Otherwise the keys of one partition would crowd
+	// into a few stripes.
 	return int(k.hi>>48) & (n - 1)
 }
 

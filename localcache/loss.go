@@ -6,11 +6,18 @@ import (
 	"unsafe"
 )
 
-// When a tracking connection is lost, Hold keeps its entries without serving them. The next connection shows whether the server changed anything meanwhile.
-// If not, Resume serves the entries again. Otherwise Restart begins a new epoch, and the kept entries tell Kept and Reread what to refetch, hottest first.
-// Until Forget, GetKept serves them to readers that accept the watermark from before the loss.
+// This file handles the loss of a tracking connection. Hold retains the shard's entries without serving them: they are
+// the "kept" entries. The next connection shows whether the server has changed anything meanwhile.
+//
+//   - If not, Resume serves the entries again.
+//   - Otherwise Restart begins a new epoch, and Kept and Reread tell the caller which keys to fetch again, hottest
+//     first.
+//
+// Until Forget, GetKept serves the kept entries to readers that accept the watermark from before the loss.
 
-// Hold is Suspend for a lost tracking connection. The entries are kept until Resume, Restart or any other call that ends an epoch.
+// Hold is [Shard.Suspend] for a lost tracking connection. It retains the entries without serving them, so that
+// [Shard.Resume] can serve them again, or the caller can refetch them after [Shard.Restart]. Renew, Flush and Suspend
+// discard these kept entries.
 func (s *Shard) Hold() {
 	s.update(func(row *shardState) {
 		if row.epoch != epochNone {
@@ -20,7 +27,8 @@ func (s *Shard) Hold() {
 	})
 }
 
-// Doubt is Hold for a tracking connection that may have missed invalidations. The kept entries can only be refetched, never served.
+// Doubt is [Shard.Hold] for a tracking connection that may have missed invalidations. The entries are never served
+// again, and remain only to tell which keys to refetch.
 func (s *Shard) Doubt() {
 	s.update(func(row *shardState) {
 		if row.epoch != epochNone {
@@ -30,8 +38,9 @@ func (s *Shard) Doubt() {
 	})
 }
 
-// Resume continues the epoch that Hold or Freeze interrupted. The server must have changed nothing between the last watermark and the new tracking connection,
-// which must have been tracking by asOf. If the epoch has ended, Resume returns false and changes nothing.
+// Resume continues the epoch that Hold or Freeze interrupted. The server must have changed nothing between the last
+// watermark and the new tracking connection, which must have been tracking by asOf. If the epoch has ended, Resume
+// returns false and changes nothing.
 func (s *Shard) Resume(asOf Instant) (resumed bool) {
 	s.update(func(row *shardState) {
 		epoch := max(row.paused, row.epoch)
@@ -42,13 +51,15 @@ func (s *Shard) Resume(asOf Instant) (resumed bool) {
 			row.kept = epochNone
 		}
 		row.epoch, row.fill, row.paused = epoch, epoch, epochNone
-		row.last = lastEpoch.Add(1) // a token that was taken without an epoch must not become current again after the next loss
+		// Otherwise a token that was taken during this outage would count as current again during the next outage.
+		row.last = lastEpoch.Add(1)
 		row.asOf = max(row.asOf, asOf)
 	})
 	return resumed
 }
 
-// Beginnings returns a number that grows whenever an epoch begins or is resumed, or 0 if there is none.
+// Beginnings returns a number that grows whenever an epoch begins or is resumed. It returns 0 while the shard has no
+// epoch.
 func (s *Shard) Beginnings() uint64 {
 	if state := s.state(); state.epoch != epochNone {
 		return state.last
@@ -56,7 +67,8 @@ func (s *Shard) Beginnings() uint64 {
 	return 0
 }
 
-// Restart is Renew for a tracking connection that replaces a lost one. Earlier entries are no longer served, but are kept for Reread until Forget.
+// Restart is Renew for a tracking connection that replaces a lost one. Earlier entries are no longer served, but are
+// kept for Reread until Forget.
 func (s *Shard) Restart(asOf Instant) uint64 {
 	var epoch uint64
 	s.update(func(row *shardState) {
@@ -68,7 +80,8 @@ func (s *Shard) Restart(asOf Instant) uint64 {
 	return epoch
 }
 
-// Forget discards the entries that Restart kept, if Beginnings still returns this number.
+// Forget discards the entries that [Shard.Restart] has retained from before a disconnect. beginning is an earlier
+// result of [Shard.Beginnings]. If the epoch has ended or changed since then, Forget does nothing.
 func (s *Shard) Forget(beginning uint64) {
 	s.update(func(row *shardState) {
 		if row.epoch != epochNone && row.last == beginning {
@@ -77,10 +90,11 @@ func (s *Shard) Forget(beginning uint64) {
 	})
 }
 
-// Keeps reports whether the shard has kept entries that Forget has not discarded.
+// Keeps reports whether the shard retains entries from before a disconnect: see [Shard.Hold].
 func (s *Shard) Keeps() bool { return s.state().kept != epochNone }
 
-// Kept counts the entries that Restart kept and that were neither replaced nor invalidated since. It also returns up to most of their keys, by approximate hit count, hottest first.
+// Kept counts the entries from before a disconnect that have been neither replaced nor invalidated. It also returns
+// their keys for refetching, hottest first by approximate hit count. most limits the number of keys.
 func (s *Shard) Kept(most int) (entries int, wanted []Key) {
 	var byRank [maxHits + 1][]Key
 	for _, p := range s.cache.pages() {
@@ -101,14 +115,15 @@ func (s *Shard) Kept(most int) (entries int, wanted []Key) {
 	return entries, wanted
 }
 
-// keep adds the entries of the current epoch to the kept entries.
+// keep marks the entries of the current epoch as retained across a disconnect. If an earlier epoch is already retained,
+// its older watermark applies to all.
 func (row *shardState) keep() {
 	if row.kept == epochNone {
 		row.kept, row.keptAsOf = row.epoch, row.asOf
 	}
 }
 
-// keeps reports whether the entries of an epoch are kept without being served.
+// keeps reports whether the entries of an epoch are retained from before a disconnect. Get does not serve them.
 func (row *shardState) keeps(epoch uint64) bool {
 	return row.kept != epochNone && epoch >= row.kept && epoch != row.epoch
 }
@@ -117,10 +132,10 @@ func (t *shardTable) keeps(o origin) bool {
 	return o.shard() < len(*t) && (*t)[o.shard()].keeps(o.epoch())
 }
 
-// keptEntry returns the view's kept entry of k, or nil, and the watermark of the kept entries.
+// keptEntry returns k's entry from before a disconnect, or nil, and the shard's watermark at the disconnect.
 func (v *view) keptEntry(k Key, s *Shard) (*header, Instant) {
 	s.mustBelongTo(v.cache)
-	state := s.state() // before the lookup: see shardTable
+	state := s.state() // before the lookup, so that the watermark is not newer than the entry
 	e := v.cache.index.find(k)
 	if e == nil || e.view != v.id || e.origin.shard() != int(s.index) || !state.keeps(e.origin.epoch()) || v.closed.Load() {
 		return nil, 0
@@ -128,16 +143,17 @@ func (v *view) keptEntry(k Key, s *Shard) (*header, Instant) {
 	return e, state.keptAsOf
 }
 
-// Reread returns a token for k if the shard has kept an entry of k. The caller then fetches k and fills it.
-// Another fetch of k in the meantime invalidates the token: see [View.Token].
+// Reread returns a token for refetching k, if the shard retains an entry of k from before a disconnect. The caller then
+// fetches k and fills it. Another fetch of k in the meantime invalidates the token: see [View.Token].
 func (v *view) Reread(k Key, s *Shard) (t Token, ok bool) {
-	t, _ = v.token(k, s) // before the lookup: removing the entry invalidates the token
+	t, _ = v.token(k, s) // before the lookup, so that a concurrent dropKept invalidates the token
 	e, _ := v.keptEntry(k, s)
 	return t, e != nil
 }
 
-// GetKept looks up k among the shard's kept entries after Get has missed. It returns nil if the entry is absent, expired or stale.
-// Otherwise [View.Lookups] counts a hit instead of the miss. asOf is the watermark at the loss: a write acknowledged later may have been missed.
+// GetKept looks up k among the entries from before a disconnect, after Get has missed. It returns nil if the entry is
+// absent, expired or too stale for notBefore. Otherwise [View.Lookups] counts a hit instead of the miss. asOf is the
+// watermark at the disconnect: a write acknowledged later may have been missed.
 func (v *View[V]) GetKept(k Key, s *Shard, now, notBefore Instant) (value *V, asOf Instant) {
 	found, asOf := v.getKept(k, s, now, notBefore)
 	return (*V)(found), asOf
@@ -164,7 +180,8 @@ func (v *view) FilledAt(k Key) (Instant, bool) {
 	return e.filled(), true
 }
 
-// dropKept removes the kept entry of k and invalidates the token from Reread, because another reader has fetched k or is about to.
+// dropKept removes k's entry from before a disconnect, and invalidates the token from Reread. Another reader has
+// fetched k or is about to, and may get a newer value.
 func (c *Cache) dropKept(k Key) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -172,5 +189,5 @@ func (c *Cache) dropKept(k Key) {
 	if e != nil && table != nil && table.keeps(e.origin) {
 		c.drop(e, removedFlushed)
 	}
-	c.stripe(k).Add(1) // afterwards: Reread takes its token first, and then looks for the entry
+	c.stripe(k).Add(1) // after the removal, because Reread takes its token first and then looks for the entry
 }

@@ -6,13 +6,15 @@ const (
 	// minPlanned is the smallest number of entries that a store is opened for.
 	minPlanned = 32
 
-	// rebuildAfterFills is the number of fills per entry after which the store is rebuilt with a new hash seed. Cold keys that share counters with hot keys
-	// are never evicted, and accumulate. Rebuilding gains two points of hit ratio in a small cache under a long Zipf load.
+	// rebuildAfterFills is the number of fills per entry after which the store is rebuilt with a new hash seed. Cold
+	// keys that share counters with hot keys are never evicted, and accumulate. Rebuilding gains two points of hit
+	// ratio in a small cache under a long Zipf load.
 	rebuildAfterFills = 32
 )
 
-// resize moves the entries to a new store if the current one is too old or has the wrong size. ristretto sizes its counters once, but the number of entries
-// depends on the values. Too many counters age too slowly, and too few collide. A move also frees oversized maps.
+// resize moves the entries to a new store if the current one is too old or has the wrong size. ristretto sizes its
+// counters once, but the number of entries depends on the values. Too many counters age too slowly, and too few
+// collide. A move also frees oversized maps.
 func (c *Cache) resize() {
 	planned, pages := c.replan()
 	if pages == nil {
@@ -30,7 +32,8 @@ func (c *Cache) resize() {
 			return
 		}
 		for _, e := range stored {
-			for range 1 + cmp.Or(c.originalOf(e), e).hits() { // so that it does not tie with a key that was never seen
+			// Report at least one access, so that the entry outranks a key that ristretto has never seen.
+			for range 1 + cmp.Or(c.originalOf(e), e).hits() {
 				c.store.report(e.key().storeKey())
 			}
 		}
@@ -50,7 +53,8 @@ func (c *Cache) replan() (planned int, pages []*page) {
 		planned = c.entries
 	}
 	planned = max(planned, minPlanned)
-	// A move takes time in proportion to the entries, so as many fills or deletions must come before it.
+	// A rebuild takes time in proportion to the entries. To amortize it, require about as many fills or deletions since
+	// the last rebuild.
 	emptied := c.peak > 2*max(c.entries, batchEntries)
 	misplanned := 2*planned > 3*c.planned || 3*planned < 2*c.planned
 	fillsPerEntry := (c.fills[Filled] - c.plannedAt) / uint64(max(c.entries, 1))

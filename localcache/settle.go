@@ -2,7 +2,8 @@ package localcache
 
 import "slices"
 
-// Fills and invalidations change the index and the window at once, and leave a backlog for the store. The maintenance goroutine drains it in batches.
+// Fills and invalidations change the index and the window at once, and leave a backlog for the store. The maintenance
+// goroutine drains it in batches.
 
 // A backlog holds the changes that the store has not received yet. [Cache.mu] guards it.
 type backlog struct {
@@ -12,13 +13,13 @@ type backlog struct {
 }
 
 const (
-	// batchEntries bounds the deletions and the offers of one step.
+	// batchEntries limits the deletions, and the entries offered for admission, in one batch for ristretto.
 	batchEntries = 256
 
-	// maxAccesses bounds the backlog of accesses. Those beyond it are not counted.
+	// maxAccesses limits the hits and misses that wait to be reported to ristretto. Further accesses are dropped.
 	maxAccesses = 16 * batchEntries
 
-	// handSpeed is how many entries have their hits collected for each one that is offered.
+	// handSpeed is how many entries collectHits visits for each entry that is offered to ristretto for admission.
 	handSpeed = 4
 )
 
@@ -33,7 +34,8 @@ func (c *Cache) used() int64 { return c.bytes + c.backlog.deletedBytes }
 
 func (c *Cache) averageCost() int64 { return c.bytes / int64(max(c.entries, 1)) }
 
-// windowTarget leaves room for two entries of average cost, however small the window is. The caller holds mu.
+// windowTarget returns the bytes that the LRU window should hold. That is at least two entries of average cost, within
+// the limit of maxWindow. The caller holds mu.
 func (c *Cache) windowTarget(room int64) int64 {
 	return min(max(c.window.target, 2*c.averageCost()), room*maxWindow/100)
 }
@@ -44,7 +46,8 @@ func (c *Cache) batchDue() bool {
 	return c.window.bytes > c.windowTarget(room)+min(slack/4, batchEntries/2*c.averageCost()) || c.used() > room+slack/2
 }
 
-// drainBacklog applies the backlog to the store. Concurrent fills cannot keep it from returning: they request the next run.
+// drainBacklog applies the backlog to the store. Concurrent fills cannot keep it from returning: they request the next
+// run.
 func (c *Cache) drainBacklog() {
 	c.mu.Lock()
 	steps := 2 * (1 + (c.window.entries+len(c.backlog.deleted))/batchEntries)
@@ -71,11 +74,11 @@ type batch struct {
 	accesses           []uint64
 	deleted, offered   []*header
 	maxCost, tolerance int64
-	last               bool // no deletion is left behind
+	last               bool // the backlog has no further deletions
 }
 
-// nextBatch takes a batch from the backlog and the window, if there is work. Deletions go first: they make room, and the deletion of a key's old
-// entry must not come after the offer of its new one.
+// nextBatch takes a batch from the backlog and the window, if there is work. Deletions go first: they make room, and
+// the deletion of a key's old entry must not come after the offer of its new one.
 func (c *Cache) nextBatch() (b batch, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,12 +98,14 @@ func (c *Cache) nextBatch() (b batch, ok bool) {
 			b.offered = append(b.offered, e)
 		}
 	}
-	if c.halfFull { // otherwise resize replaces the store, and its counts, before anything is evicted
+	// An emptier cache needs no access counts: resize replaces ristretto and its counts before the first eviction.
+	if c.halfFull {
 		c.collectHits(handSpeed * len(b.offered))
 		b.accesses = c.backlog.accesses
 	}
 	c.backlog.accesses = nil
-	// A miss is counted after the offer that it led to. ristretto admits on a tie, so a loop or a scan would otherwise replace its equals.
+	// Report an entry's miss only in the next batch, after ristretto has decided on its admission. ristretto admits on
+	// a tie, so the keys of a loop or a scan would otherwise keep evicting each other.
 	for _, e := range b.offered {
 		c.backlog.accessed(e, 1)
 	}
@@ -108,7 +113,7 @@ func (c *Cache) nextBatch() (b batch, ok bool) {
 	return b, true
 }
 
-// finish updates the accounts after the store has applied a batch.
+// finish updates the byte count and the peak size after ristretto has applied a batch.
 func (c *Cache) finish(b batch) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -118,7 +123,8 @@ func (c *Cache) finish(b batch) {
 	c.peak = max(c.peak, c.entries-c.window.entries)
 }
 
-// leastRecent returns the entry that is next to leave the window, which must not be empty. An entry that was hit gets another turn. The caller holds mu.
+// leastRecent returns the entry that is next to leave the window, which must not be empty. An entry that was hit gets
+// another turn. The caller holds mu.
 func (c *Cache) leastRecent() *header {
 	const maxTurns = 64
 	for range maxTurns {
@@ -134,8 +140,8 @@ func (c *Cache) leastRecent() *header {
 	return c.window.oldest()
 }
 
-// collectHits moves the hits of about n stored entries to the backlog. It goes round the index like the hand of a clock, page by page, so a hit
-// itself never calls ristretto. The caller holds mu.
+// collectHits takes the hit counts of about n entries, and queues them for ristretto. It cycles through the index page
+// by page, like the hand of the CLOCK algorithm. So a hit itself never calls ristretto. The caller holds mu.
 func (c *Cache) collectHits(n int) {
 	for c.handCredit += n; c.handCredit > 0 && len(c.backlog.accesses) < maxAccesses/2; {
 		c.hand = (c.hand + 1) % len(c.index.pages)

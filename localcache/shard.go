@@ -9,9 +9,10 @@ import (
 // epochNone is the epoch of a shard that has none. No entry carries it.
 const epochNone = 0
 
-// A Shard is the coherence state of one server, as its tracking connection sees it: an epoch and a watermark.
-// Entries are served during the epoch of their fill, to readers that accept the watermark.
-// Methods are safe for concurrent use, and take effect for every read that begins after they return.
+// A Shard is what L1 knows about one Redis server: an epoch and a watermark. An epoch is a period in which no
+// invalidation was lost. The watermark is the instant before which all writes have had their invalidations applied.
+// Entries are served during the epoch of their fill, to readers that accept the watermark. Methods are safe for
+// concurrent use, and take effect for every read that begins after they return.
 //
 // A new shard is suspended.
 type Shard struct {
@@ -21,20 +22,24 @@ type Shard struct {
 
 // shardState is one row of the table of all shards.
 type shardState struct {
-	owner *Shard  // a row is used again after its shard was closed
-	epoch uint64  // what entries must carry to be served
-	fill  uint64  // what fills must carry: epoch, or none while frozen
-	last  uint64  // the last epoch that began: it distinguishes periods without an epoch
-	asOf  Instant // every write acknowledged before it has been applied
+	owner *Shard  // nil for a free row; NewShard reuses the rows of closed shards
+	epoch uint64  // only entries of this epoch are served
+	fill  uint64  // only tokens of this epoch may fill; equals epoch, or epochNone after Freeze
+	last  uint64  // changes whenever an epoch begins or resumes, which tells one outage from the next
+	asOf  Instant // the watermark: every write acknowledged before it has been applied
 
-	// See loss.go.
+	// These fields describe the entries that are retained across a disconnect: see loss.go.
 	paused   uint64  // the epoch that Hold has interrupted
 	kept     uint64  // the first epoch of the entries kept for Reread and GetKept, or epochNone
-	keptAsOf Instant // the watermark of that epoch
+	keptAsOf Instant // the watermark when the epoch in kept was interrupted
 }
 
-// shardTable is immutable once published. A read loads the table before the lookup, and checks the entry against it.
-// A watermark loaded after the lookup could already cover the invalidation of the entry that was found.
+// A shardTable has the state of all shards, and is immutable once published. A read must load the table before it looks
+// up the key. The other order allows this:
+//
+//  1. The read finds an entry.
+//  2. An invalidation removes the entry, and a heartbeat advances the watermark past that write.
+//  3. The read loads the new watermark, and serves the old entry as fresh.
 type shardTable []shardState
 
 // has reports whether an entry of this origin may be served.
@@ -65,9 +70,10 @@ func (c *Cache) NewShard() *Shard {
 	return s
 }
 
-// Renew begins a new epoch, with a number larger than any other in this process. Earlier tokens become invalid, and earlier entries are no longer served.
-// Those entries are swept in the background. The watermark advances to asOf if that is later. On a closed cache or shard, Renew returns 0.
-// Call Renew when a tracking connection goes live, and for a push that flushes all keys.
+// Renew begins a new epoch, with a number larger than any other in this process. Earlier tokens become invalid. Earlier
+// entries are not served again, and are deleted in the background. The watermark advances to asOf if that is later. On
+// a closed cache or shard, Renew returns 0. Call Renew when a tracking connection goes live, and when Redis invalidates
+// all keys.
 func (s *Shard) Renew(asOf Instant) uint64 {
 	var epoch uint64
 	s.update(func(row *shardState) {
@@ -78,8 +84,9 @@ func (s *Shard) Renew(asOf Instant) uint64 {
 	return epoch
 }
 
-// RenewUnconfirmed is Renew without a source of invalidations. It sets the watermark to [math.MinInt64].
-// Only readers that pass this value as notBefore are served, until Renew or Confirm advances the watermark.
+// RenewUnconfirmed is [Shard.Renew] for a server whose invalidations do not reach this process. It sets the watermark
+// to [math.MinInt64]. Only readers that pass this value as notBefore are served, until Renew or Confirm advances the
+// watermark.
 func (s *Shard) RenewUnconfirmed() uint64 {
 	var epoch uint64
 	s.update(func(row *shardState) {
@@ -90,8 +97,8 @@ func (s *Shard) RenewUnconfirmed() uint64 {
 	return epoch
 }
 
-// Flush begins a new epoch as Renew does, but only in a shard that is live. A suspended one stays suspended. A frozen one becomes suspended,
-// since its entries may no longer be served either. In every state, earlier tokens are no longer current.
+// Flush discards the shard's entries and invalidates its tokens. A live shard begins a new epoch, as with
+// [Shard.Renew]. A suspended shard stays suspended, and a frozen shard becomes suspended.
 func (s *Shard) Flush() {
 	s.update(func(row *shardState) {
 		row.last, row.paused, row.kept = lastEpoch.Add(1), epochNone, epochNone
@@ -120,13 +127,14 @@ func (s *Shard) Suspend() {
 	})
 }
 
-// Freeze refuses fills and stops the watermark until Renew or Suspend. Entries are still served to readers that accept the watermark. It does nothing to a suspended shard.
+// Freeze refuses fills and stops the watermark until Renew or Suspend. Entries are still served to readers that accept
+// the watermark. It does nothing to a suspended shard.
 func (s *Shard) Freeze() {
 	s.update(func(row *shardState) { row.fill = epochNone })
 }
 
-// Confirm advances the watermark to asOf. [View.Invalidate] must have returned for every write that the server acknowledged before asOf.
-// Confirm does nothing if asOf is earlier than the watermark, or if the shard is not live.
+// Confirm advances the watermark to asOf. [View.Invalidate] must have returned for every write that the server
+// acknowledged before asOf. Confirm does nothing if asOf is earlier than the watermark, or if the shard is not live.
 func (s *Shard) Confirm(asOf Instant) {
 	s.update(func(row *shardState) {
 		if row.fill != epochNone {

@@ -1,11 +1,12 @@
 package localcache
 
-// Stats is a snapshot of a cache's statistics since New. It may be off by the operations in progress. With none in progress, and after Wait:
+// Stats is a snapshot of a cache's statistics since New. It may be off by the operations in progress. With none in
+// progress, and after Wait:
 //
 //	Fills.Accepted == Items + Evictions.* + Invalidations.*.Evicted
 type Stats struct {
 	Items    int64 `json:"items"` // resident entries
-	Bytes    int64 `json:"bytes"` // what they are charged, and the tables
+	Bytes    int64 `json:"bytes"` // memory of the entries and of the cache's tables
 	MaxBytes int64 `json:"max_bytes"`
 
 	Fills         FillStats         `json:"fills"`
@@ -24,11 +25,13 @@ type FillStats struct {
 
 // EvictionStats counts the entries that left for another reason than an invalidation.
 type EvictionStats struct {
-	Capacity uint64 `json:"capacity"` // to make room
-	Expired  uint64 `json:"expired"`  // found expired by the sweep, an invalidation or the next fill
-	Rejected uint64 `json:"rejected"` // not admitted: less frequent than the eviction victim, or shed in a flood of fills
-	Flushed  uint64 `json:"flushed"`  // left behind by an epoch, or invalidated before they became visible, or dropped by Close
-	Replaced uint64 `json:"replaced"` // by the next fill of the key, or by View.Discard
+	Capacity uint64 `json:"capacity"` // evicted to make room
+	Expired  uint64 `json:"expired"`  // found expired by the background scan, an invalidation or a fill
+	// Rejected entries were read less often than the entry they would evict, or were dropped in a flood of fills.
+	Rejected uint64 `json:"rejected"`
+	// Flushed entries belonged to an epoch that has ended, as after a reconnect, or to a closed view or cache.
+	Flushed  uint64 `json:"flushed"`
+	Replaced uint64 `json:"replaced"` // replaced by a later fill of the key, or removed by View.Discard
 }
 
 // InvalidationStats counts invalidations by their cause.

@@ -9,20 +9,21 @@ import (
 	"github.com/dgraph-io/ristretto/v2"
 )
 
-// A store is the ristretto cache that holds every entry behind the window. It decides which entries are admitted and which are evicted.
+// A store is the ristretto cache that holds the entries that have left the LRU window. It decides which entries are
+// admitted and which are evicted.
 //
-// Only the maintenance goroutine calls a store, and never while it holds [Cache.mu]. So no caller waits for ristretto's queue, no call overlaps
-// ristretto's Close, and ristretto's channels never cross the border of a synctest bubble.
+// Only the maintenance goroutine calls a store, and never while it holds [Cache.mu]. So no caller waits for ristretto's
+// queue, no call overlaps ristretto's Close, and ristretto's channels never cross the border of a synctest bubble.
 type store struct {
 	cache ristrettoCache
 
 	burst    int  // how many accesses ristretto buffers
-	reported int  // accesses since ristretto's goroutine last had a turn
-	closing  bool // entries that leave now are not evicted
+	reported int  // accesses since report last yielded to ristretto's goroutine
+	closing  bool // Close is running, so ristretto's callbacks are not evictions
 }
 
-// ristrettoCache is a *ristretto.Cache[uint64, *header]. Go compiles a generic type again in every package that can reach
-// it through fields. The interface keeps ristretto out of the packages that use a [Cache] or a [View].
+// ristrettoCache is a *ristretto.Cache[uint64, *header]. Go compiles a generic type again in every package that can
+// reach it through fields. The interface keeps ristretto out of the packages that use a [Cache] or a [View].
 type ristrettoCache interface {
 	Get(key uint64) (*header, bool)
 	Set(key uint64, e *header, cost int64) bool
@@ -36,35 +37,38 @@ type ristrettoCache interface {
 }
 
 const (
-	// countersPerEntry is ristretto's NumCounters for each entry. The four rows of its sketch collide alike, so the usual 10 lose up to two points of
-	// hit ratio.
+	// countersPerEntry is ristretto's NumCounters for each entry. Keys that collide in one row of ristretto's frequency
+	// sketch collide in all four. So the usual 10 counters lose up to two percentage points of hit ratio.
 	countersPerEntry = 20
 
-	// What ristretto allocates, as TestBudget checks: its queue and shards, an entry's slots in its two maps, and an entry's counters on average.
+	// These are ristretto's allocations, which TestBudget checks: its queue and shards, one entry's slots in its two
+	// maps, and one entry's counters on average.
 	storeFixedBytes   = 290 << 10
 	storeEntryBytes   = 160
 	storeCounterBytes = 90
 
-	// probeKey names no entry: see shrink.
+	// probeKey is the dummy key that shrink offers to make ristretto evict.
 	probeKey = 0
 )
 
-// storeBytes returns the heap of a store that was opened for planned entries and has held at most peak entries. Go's maps do not shrink.
+// storeBytes returns the heap of a store that was opened for planned entries and has held at most peak entries. Go's
+// maps do not shrink.
 func storeBytes(planned, peak int) int64 {
 	counters := countersPerEntry * int64(planned)
-	sketch := 2 * powerOfTwoUpTo(2*counters-1)         // 4 rows of 4 bits, rounded up
-	doorkeeper := powerOfTwoUpTo(2*counters*96/10) / 8 // 9.6 bits, rounded up
+	sketch := 2 * powerOfTwoUpTo(2*counters-1)         // 4 rows of 4 bits a counter, rounded up
+	doorkeeper := powerOfTwoUpTo(2*counters*96/10) / 8 // a Bloom filter of 9.6 bits a counter, rounded up
 	return storeFixedBytes + sketch + doorkeeper + storeEntryBytes*int64(peak)
 }
 
-// openStore returns an empty store with counters for planned entries. It calls onExit for each entry that leaves, possibly more than once.
+// openStore returns an empty store with counters for planned entries. It calls onExit for each entry that leaves,
+// possibly more than once.
 func openStore(planned int, onExit func(*header, removalReason)) *store {
 	buffered := min(planned/32, 64)
-	if planned < 512 { // a small cache has turned over before a buffer fills
+	if planned < 512 { // A small cache would replace all its entries before a larger buffer of accesses is full.
 		buffered = 1
 	}
 	s := &store{burst: 3 * buffered}
-	seed := maphash.MakeSeed() // other keys collide in each store: see rebuildAfterFills
+	seed := maphash.MakeSeed() // a new seed makes different keys share counters: see rebuildAfterFills
 	notify := func(e *header, why removalReason) {
 		if e != nil && !s.closing {
 			onExit(e, why)
@@ -90,7 +94,8 @@ func openStore(planned int, onExit func(*header, removalReason)) *store {
 // storeKey folds the key to the 64 bits that ristretto knows. If two keys collide, one evicts the other.
 func (k Key) storeKey() uint64 { return k.lo ^ k.hi*goldenRatio }
 
-// report counts one access of a key. ristretto drops accesses while its buffers are full, so report yields to the goroutine that drains them.
+// report counts one access of a key. ristretto drops accesses while its buffers are full, so report yields to the
+// goroutine that drains them.
 func (s *store) report(key uint64) {
 	s.cache.Get(key)
 	if s.reported++; s.reported == s.burst {
@@ -99,8 +104,8 @@ func (s *store) report(key uint64) {
 	}
 }
 
-// apply deletes entries, offers others for admission, and returns when ristretto has decided. The batches are far shorter than ristretto's
-// queue, which therefore neither blocks nor drops.
+// apply deletes entries, offers others for admission, and returns when ristretto has decided. The batches are far
+// shorter than ristretto's queue, which therefore neither blocks nor drops.
 func (s *store) apply(deleted, offered []*header) {
 	for _, e := range deleted {
 		s.cache.Del(e.key().storeKey())
@@ -111,8 +116,8 @@ func (s *store) apply(deleted, offered []*header) {
 	s.cache.Wait()
 }
 
-// shrink makes ristretto evict until it exceeds its MaxCost by no more than tolerance. ristretto evicts only to admit a key, so shrink offers a
-// probe without cost and raises its frequency until it wins.
+// shrink makes ristretto evict until it exceeds its MaxCost by no more than tolerance. ristretto evicts only to admit a
+// key. So shrink offers a dummy key of cost 0, and raises its frequency until ristretto evicts for it.
 func (s *store) shrink(tolerance int64) {
 	for s.cache.RemainingCost() < -tolerance {
 		for range 16 {

@@ -2,9 +2,9 @@ package localcache
 
 import "sync/atomic"
 
-// A Token permits one fill. Take it with [View.Token] before sending the fetch, and pass it with the value to [View.Fill].
-// An invalidation of the key or the end of the shard's epoch invalidates the token at any point: before the fill, during it, or before the value is visible.
-// Tokens hold no resources and may be dropped.
+// A Token permits one fill. Take it with [View.Token] before sending the fetch, and pass it with the value to
+// [View.Fill]. An invalidation of the key or the end of the shard's epoch invalidates the token at any point: before
+// the fill, during it, or before the value is visible. Tokens hold no resources and may be dropped.
 //
 // The zero Token is neither current nor live.
 type Token struct {
@@ -12,13 +12,15 @@ type Token struct {
 	stripe     *atomic.Uint64
 	generation uint64
 	epoch      uint64
-	last       uint64 // the shard's last epoch, which distinguishes periods without one
+	last       uint64 // shardState.last when the token was taken, which tells one outage from the next
 }
 
-// Token records the generation of the key's stripe and the shard's epoch for fills. It panics if the shard belongs to another cache.
+// Token records the generation of the key's stripe and the shard's epoch for fills. It panics if the shard belongs to
+// another cache.
 //
-// While the shard has kept entries (see [Shard.Hold]), Token removes the kept entry of k and invalidates its token from [View.Reread].
-// The fetch may find a newer value, and later readers must not get the older one.
+// While the shard retains entries from before a disconnect (see [Shard.Hold]), Token removes that entry of k and
+// invalidates its token from [View.Reread]. The caller's fetch may find a newer value, and later readers must not get
+// the older value.
 func (v *view) Token(k Key, s *Shard) Token {
 	s.mustBelongTo(v.cache)
 	t, keeps := v.token(k, s)
@@ -29,16 +31,17 @@ func (v *view) Token(k Key, s *Shard) Token {
 	return t
 }
 
-// token is Token without side effects. keeps reports whether the shard has kept entries.
+// token is Token without side effects. keeps reports whether the shard retains entries from before a disconnect.
 func (v *view) token(k Key, s *Shard) (t Token, keeps bool) {
 	stripe := v.cache.stripe(k)
 	generation, state := stripe.Load(), s.state()
 	return Token{shard: s, stripe: stripe, generation: generation, epoch: state.fill, last: state.last}, state.kept != epochNone
 }
 
-// Current reports whether a value fetched since the token was taken is as fresh as one fetched now. The key must not have been invalidated,
-// and the shard's epoch for fills must be unchanged, or absent throughout. About one in 65,536 invalidations of other keys also makes it false.
-// A reader may join a flight only while the flight's token is current.
+// Current reports whether a value fetched since the token was taken is as fresh as one fetched now. The key must not
+// have been invalidated, and the shard's epoch for fills must be unchanged, or absent throughout. An invalidation of
+// another key in the same stripe also makes the result false; there are 1,024 to 65,536 stripes. A reader may share
+// another reader's fetch only while that fetch's token is current.
 func (t Token) Current() bool {
 	if t.shard == nil || t.stripe.Load() != t.generation {
 		return false
@@ -47,7 +50,8 @@ func (t Token) Current() bool {
 	return state.fill == t.epoch && state.last == t.last
 }
 
-// Live reports whether the token can lead to a stored entry at all, that is, whether the shard was live when it was taken.
+// Live reports whether the token can lead to a stored entry at all, that is, whether the shard was live when it was
+// taken.
 func (t Token) Live() bool { return t.epoch != epochNone }
 
 // Of reports whether the token was taken for this shard.

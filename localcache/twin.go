@@ -3,9 +3,9 @@ package localcache
 // twinView is set in the id of a view from [NewTwinView].
 const twinView = 1 << 31
 
-// NewTwinView is [NewView] for entries that back up those of another view. Fill them under the [Key.Twin] of that view's keys.
-// Such an entry is seldom read, so the hits of the original count for it too. If it is evicted for lack of room, so is the original,
-// which is then filled again together with it.
+// NewTwinView is [NewView] for fallback copies (twins) of another view's entries (originals). Fill a twin under the
+// [Key.Twin] of its original's key. A twin is seldom read, so the original's hits count for the twin too. If a twin is
+// evicted for lack of room, so is its original, and the next miss fills both again.
 func NewTwinView[V any](c *Cache, name string) *View[V] {
 	v := NewView[V](c, name)
 	v.id |= twinView
@@ -15,7 +15,7 @@ func NewTwinView[V any](c *Cache, name string) *View[V] {
 	return v
 }
 
-// originalOf returns the entry that a twin backs up, or nil.
+// originalOf returns the entry of which e is the fallback copy, or nil: see NewTwinView.
 func (c *Cache) originalOf(e *header) *header {
 	if e.view&twinView == 0 {
 		return nil
@@ -23,7 +23,7 @@ func (c *Cache) originalOf(e *header) *header {
 	return c.index.find(e.key().Twin())
 }
 
-// reportHits passes the hits of an entry to the store, for its twin too. The caller holds mu.
+// reportHits queues the hits of an entry for ristretto, and credits them to the entry's twin too. The caller holds mu.
 func (c *Cache) reportHits(e *header, hits int) {
 	c.backlog.accessed(e, hits)
 	if hits == 0 || !c.hasTwins || e.view&twinView != 0 {
@@ -37,7 +37,8 @@ func (c *Cache) reportHits(e *header, hits int) {
 	}
 }
 
-// evictOriginal follows the eviction of e. It spares the entry that is being filled, which may be nil. The caller holds mu.
+// evictOriginal evicts the original of e, if e is an evicted twin: see NewTwinView. It spares filling, the entry that
+// is being filled, which may be nil. The caller holds mu.
 func (c *Cache) evictOriginal(e, filling *header) {
 	if original := c.originalOf(e); original != nil && original != filling {
 		c.drop(original, removedCapacity)

@@ -7,10 +7,12 @@ import (
 	"unsafe"
 )
 
-// A View is a typed cache that shares the store and the budget of its [Cache] with other views. It is usable until either is closed.
+// A View is a typed cache that shares the store and the budget of its [Cache] with other views. It is usable until
+// either is closed.
 type View[V any] struct{ view }
 
-// view is the part of a View that needs no value. Go compiles it once, however many value types a program has.
+// view is the part of a View that does not depend on the value type. Go compiles it once, however many value types a
+// program has.
 type view struct {
 	cache    *Cache
 	hi, lo   maphash.Seed
@@ -24,7 +26,8 @@ type view struct {
 // lastView numbers the views of the process, so that iteration can tell apart the entries of views of one type.
 var lastView atomic.Uint32
 
-// NewView returns an empty view on c. The name is only a label. Views with the same name share no entries, because each has its own random hash seeds.
+// NewView returns an empty view on c. The name is only a label. Views with the same name share no entries, because each
+// has its own random hash seeds.
 func NewView[V any](c *Cache, name string) *View[V] {
 	v := new(View[V])
 	v.init(c, name, unsafe.Sizeof(entry[V]{}))
@@ -74,7 +77,7 @@ func (v *view) Name() string { return v.name }
 
 // Key hashes a user's key for this view.
 func (v *view) Key(s string) Key {
-	// Comparable reaches the same hash function as String in fewer calls, which saves 8 % of a hit.
+	// maphash.Comparable reaches the same hash function as maphash.String in fewer calls, which saves 8 % of a hit.
 	return Key{hi: maphash.Comparable(v.hi, s), lo: maphash.Comparable(v.lo, s)}
 }
 
@@ -86,7 +89,8 @@ const (
 	Miss Result = iota
 	// Hit: a value that may be served.
 	Hit
-	// Stale: a value that would be a hit, but its shard's watermark is earlier than notBefore. [Shard.Confirm] can make it a hit.
+	// Stale: a value that would be a hit, but its shard's watermark is earlier than notBefore. [Shard.Confirm] can make
+	// it a hit.
 	Stale
 
 	results = iota
@@ -112,8 +116,8 @@ func (r Result) String() string {
 //   - its shard's watermark, at some moment during the call, was not earlier than notBefore; if this alone fails,
 //     the result is Stale.
 //
-// To accept staleness d, read the clock before the call and pass now and now.Add(-d). The result points into the entry and stays valid while it is held.
-// The value is shared with all other readers and must not be modified.
+// To accept staleness d, read the clock before the call and pass now and now.Add(-d). The result points into the entry
+// and stays valid while it is held. The value is shared with all other readers and must not be modified.
 //
 // Get does not allocate and does not block.
 func (v *View[V]) Get(k Key, now, notBefore Instant) (*V, Result) {
@@ -144,7 +148,8 @@ func (v *view) miss(e *header, result Result) (unsafe.Pointer, Result) {
 	return e.value(), Stale
 }
 
-// read looks k up after the table was read; see shardTable.
+// read looks k up, and checks the entry against table. The caller must have loaded table before the call: see
+// shardTable.
 func (c *Cache) read(table *shardTable, view uint32, k Key, now, notBefore Instant) (*header, Result) {
 	e := c.index.first(k).guess(k.tag())
 	if e == nil || e.lo != k.lo || e.hi != k.hi {
@@ -167,7 +172,7 @@ func (c *Cache) read(table *shardTable, view uint32, k Key, now, notBefore Insta
 	return e, Hit
 }
 
-// grow gives the view its cells.
+// grow allocates the view's striped hit counters at its first hit, and charges the budget for them.
 func (v *view) grow() {
 	c := v.cache
 	c.shardsMu.Lock()
@@ -215,12 +220,12 @@ func (r FillResult) String() string {
 	}
 }
 
-// Fill stores a value that was fetched after the token was taken. The caller computes deadline from the value's TTL, or passes [Never].
-// cost is the heap in bytes behind the value's pointers, such as the contents of a string or slice. A negative cost counts as zero.
-// Fill adds the size of the entry itself, which includes V.
+// Fill stores a value that was fetched after the token was taken. The caller computes deadline from the value's TTL, or
+// passes [Never]. cost is the heap in bytes behind the value's pointers, such as the contents of a string or slice. A
+// negative cost counts as zero. Fill adds the size of the entry itself, which includes V.
 //
-// A token for another key counts as invalidated, if Fill can detect it. Either of two overlapping fills of a key may win.
-// Once the later of two fills has returned, the earlier value is no longer served. Fill does not block.
+// A token for another key counts as invalidated, if Fill can detect it. Either of two overlapping fills of a key may
+// win. Once the later of two fills has returned, the earlier value is no longer served. Fill does not block.
 func (v *View[V]) Fill(k Key, t Token, value V, deadline Instant, cost int64) FillResult {
 	result := v.check(k, t, cost)
 	if result != Filled {
@@ -245,7 +250,7 @@ func (v *view) put(k Key, t Token, e *header, deadline Instant, cost int64) Fill
 func (v *view) refuse(k Key, t Token, result FillResult) FillResult {
 	c := v.cache
 	if result == FillEpoch && t.shard != nil && t.shard.cache == c && t.shard.Keeps() {
-		c.dropKept(k) // the refused value may be newer than the kept one
+		c.dropKept(k) // the caller's value may be newer than the entry from before the disconnect
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -253,7 +258,8 @@ func (v *view) refuse(k Key, t Token, result FillResult) FillResult {
 	return result
 }
 
-// check rejects a fill early, to save work. The authoritative checks come later: put checks the generation, and reads check the epoch.
+// check rejects a fill early, to save work. The authoritative checks come later: put checks the generation, and reads
+// check the epoch.
 func (v *view) check(k Key, t Token, cost int64) FillResult {
 	c := v.cache
 	switch {
@@ -290,7 +296,7 @@ const (
 	Local
 
 	causes
-	uncounted // of View.Discard
+	uncounted // the cause of View.Discard, which the statistics do not count as an invalidation
 )
 
 // String returns "tracking", "broadcast" or "local".
@@ -305,8 +311,8 @@ func (c Cause) String() string {
 	}
 }
 
-// Invalidate evicts k and invalidates all its earlier tokens. No Get that begins after Invalidate returns serves a value filled with such a token.
-// It reports whether there was an entry to evict.
+// Invalidate evicts k and invalidates all its earlier tokens. No Get that begins after Invalidate returns serves a
+// value filled with such a token. It reports whether there was an entry to evict.
 func (v *view) Invalidate(k Key, cause Cause) (evicted bool) {
 	if v.closed.Load() || !v.cache.invalidate(k, cause) {
 		return false

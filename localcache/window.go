@@ -1,11 +1,12 @@
 package localcache
 
-// A window is the LRU queue of new entries in front of the store. A fill is visible there at once, and a key has time to prove itself before
-// ristretto judges it by frequency.
+// A window is the LRU queue that holds new entries before they are offered to ristretto, as in W-TinyLFU. A fill is
+// visible there at once, and a key can collect hits before ristretto judges it by frequency.
 //
-// The window grows on a fill of a key that the store just rejected, and shrinks on a fill of a key that it just evicted. [Cache.mu] guards it.
+// The window grows on a fill of a key that the store just rejected, and shrinks on a fill of a key that it just
+// evicted. [Cache.mu] guards it.
 type window struct {
-	end     header // of the ring of entries
+	end     header // the sentinel of the circular list of entries
 	entries int
 	bytes   int64
 	target  int64 // bytes that the window is meant to hold
@@ -17,13 +18,14 @@ const (
 	// minWindow and maxWindow bound the window, in percent of the room for entries.
 	minWindow, maxWindow = 1, 80
 
-	// windowStep is how far a key that comes back moves the target, in sizes of its entry.
+	// windowStep is how far the window's target size moves when a rejected or evicted key is filled again, in multiples
+	// of that entry's cost.
 	windowStep = 2
 )
 
 func (w *window) init() { w.end.newer, w.end.older = &w.end, &w.end }
 
-// plan sizes the ghosts for the given number of entries.
+// plan sizes the tables of recently rejected and evicted keys for a cache with the given number of entries.
 func (w *window) plan(entries int) { w.rejected, w.evicted = newGhosts(entries), newGhosts(entries) }
 
 func (w *window) oldest() *header { return w.end.newer }
@@ -44,7 +46,8 @@ func (w *window) remove(e *header) {
 	w.bytes -= e.cost()
 }
 
-// adapt adjusts the target for a new entry. room is the cache's capacity for entries.
+// adapt grows the window's target size if ristretto recently rejected the key of the new entry e, and shrinks it if
+// ristretto recently evicted that key. room is the cache's capacity for entries.
 func (w *window) adapt(e *header, room int64) {
 	if w.rejected.remove(e.key()) {
 		w.target += windowStep * e.cost()
