@@ -22,7 +22,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// MaxInputs limits the distinct inputs that one computation reads. A whole mirror is one input, and so is another derived value.
+// MaxInputs limits the distinct inputs that one computation reads. A whole mirror is one input, and so is another
+// derived value.
 const MaxInputs = deps.Max
 
 // Reads fail with these errors whatever Compute returns.
@@ -30,7 +31,8 @@ var (
 	// ErrTooManyInputs means that Compute has read more than [MaxInputs] inputs.
 	ErrTooManyInputs = deps.ErrTooMany
 
-	// ErrOtherClient means that Compute has read through another client, whose invalidations do not reach the derived cache.
+	// ErrOtherClient means that Compute has read through another client, whose invalidations do not reach the derived
+	// cache.
 	ErrOtherClient = deps.ErrOtherClient
 )
 
@@ -39,20 +41,24 @@ type Config[K comparable, V any] struct {
 	// Name identifies the cache in errors, telemetry and Client.SetBypass. No other cache of the client may have it.
 	Name string
 
-	// Compute returns the value of a key. It must depend only on the key and on reads that use ctx, which other goroutines may
-	// share until Compute returns. It should not write.
+	// Compute returns the value of a key. It must depend only on the key and on reads that use ctx, which other
+	// goroutines may share until Compute returns. It should not write.
 	//
-	// nearcache.ErrNotFound is kept like a value. Other errors are not kept, and a panic is returned as a nearcache.PanicError.
+	// nearcache.ErrNotFound is cached like a value. Other errors are not cached, and a panic is returned as a
+	// nearcache.PanicError.
 	//
-	// ctx has the values of the reader that started the computation, but ends only after Timeout or with the cache. Other readers
-	// share the result. Under Config.MaxConcurrentLoads, loads of inputs go first, as those of a loader's reads do.
-	// A computation ends with its reader if one of those loads must: see nearcache.Config.RequestScoped.
+	// ctx has the values of the reader that started the computation, but ends only after Timeout or with the cache.
+	// Other readers share the result. Under an input's Config.MaxConcurrentLoads, the loads that Compute causes have
+	// priority, like the loads that a loader causes. If one of those loads is request-scoped, the computation ends with
+	// its reader: see nearcache.Config.RequestScoped.
 	Compute func(ctx context.Context, key K) (V, error)
 
-	// TTL limits how long a value is kept. Set it if Compute also depends on the time. Default 0: until the first input expires.
+	// TTL limits how long a value is cached. Set it if Compute also depends on the time. Default 0: until the first
+	// input expires.
 	TTL time.Duration
 
-	// Timeout ends the context of Compute. A call that has not returned 100 ms later is abandoned. Default nearcache.DefaultLoadTimeout.
+	// Timeout ends the context of Compute. A call that has not returned 100 ms later is abandoned. Default
+	// nearcache.DefaultLoadTimeout.
 	Timeout time.Duration
 }
 
@@ -86,14 +92,15 @@ func (c erasedConfig) validate() error {
 type Cache[K comparable, V any] struct {
 	_    [0]*payload[K, V] // prevents a conversion to a Cache of other types
 	core cacheCore
-	seed maphash.Seed // of the hashes of its keys
+	seed maphash.Seed // for hashing keys
 }
 
 // cacheCore is a Cache without its type parameters. Go compiles the methods of Cache again for each K and V, in each
 // package that uses it, and every generic type that its fields reach. So the methods only convert values, and this
 // interface names only plain types. Package test/codesize checks both.
 type cacheCore interface {
-	// look starts a read. It returns the result in L1, or nil, and whether that satisfies the read if it has the right key.
+	// look starts a read. It returns the result that L1 holds under the hash, or nil. satisfies means that the result
+	// is fresh enough for the read. The caller must still compare the key.
 	look(ctx context.Context, hash uint64, o readthrough.Options) (q readthrough.Query, found *result, satisfies bool)
 
 	// read continues after look. It needs the key only if the lookup does not satisfy the read.
@@ -107,8 +114,8 @@ type cacheCore interface {
 
 // cache implements cacheCore.
 type cache struct {
-	// The hit path reads these.
-	view     *resultView // only config.fill may fill it
+	// A hit reads these three fields.
+	view     *resultView // fill it only with config.fill, which knows the real type of its entries
 	switches readthrough.Switches
 	base     localcache.Key
 
@@ -116,12 +123,12 @@ type cache struct {
 	node       *node.Node
 	scope      *node.Scope
 	shard      *localcache.Shard
-	limiter    inflight.Limiter // has no limit: it identifies the cache in the search for cycles
+	limiter    inflight.Limiter // limits nothing; it only identifies this cache in cycle detection
 	contexts   reqctx.Keys
 	demand     inflight.ReaderCounts
 	keySizes   heapsize.Sizer
 	valueSizes heapsize.Sizer
-	watch      *readonly.Watch[localcache.Key] // nil outside nearcachetest
+	watch      *readonly.Watch[localcache.Key] // detects readers that modify a shared value; nil outside nearcachetest
 	counts     counts
 
 	mu     sync.Mutex
@@ -185,8 +192,8 @@ func (c *cache) name() string { return c.config.Name }
 
 // Close drops the cache's values and frees its name. Client.Close closes all caches, so they need not be closed first.
 //
-// New reads fail with an error that matches nearcache.ErrClosed. Running computations may finish until ctx ends, and are then
-// cancelled, in which case the error wraps that of ctx. A second call waits for the first.
+// New reads fail with an error that matches nearcache.ErrClosed. Running computations may finish until ctx ends, and
+// are then cancelled, in which case the error wraps that of ctx. A second call waits for the first.
 func (c *Cache[K, V]) Close(ctx context.Context) error { return c.core.close(ctx) }
 
 func (c *cache) close(ctx context.Context) error {
@@ -202,7 +209,7 @@ func (c *cache) bypass() uint8 { return uint8(c.switches.Flags() & readthrough.B
 func (c *cache) setBypass(flags uint8) {
 	c.switches.Replace(readthrough.Bypass, readthrough.Flags(flags))
 	if readthrough.Flags(flags)&readthrough.BypassL1 != 0 {
-		c.node.Inputs.Bypass("") // any other derived value may be built on one of these
+		c.node.Inputs.Bypass("") // invalidate all derived values, because any may have read this cache
 	}
 }
 

@@ -23,36 +23,41 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A result is how a computation ended. It never changes. Its payload follows it: see types.newResult.
+// A result is the outcome of one computation. It never changes once readers can see it. The key and the value follow it
+// in the same allocation: see types.newResult.
 type result struct {
 	ended         localcache.Instant
 	kept          bool
 	invalidatedBy string // the input that invalidated an earlier value of the key
 	pin           *pin
-	valuePin      *pin // only the copies with the value have it
+	valuePin      *pin // like pin, but only the copies that hold the value have it
 
-	// A hit reads these, so they are next to the payload.
-	inputs any // see inputsOf
+	// A hit reads these fields, so they come last, next to the key and the value in memory.
+	inputs any // a *deps.Set: see inputsOf
 	err    error
 }
 
-// inputsOf returns what the computation of a result has read. Generic code names result, so a field or a method of
-// this type would make users' packages compile all that a deps.Set reaches: see cacheCore.
+// inputsOf returns the inputs that the computation of a result has read. Generic code uses the type result. So a field
+// or method of type *deps.Set would make users' packages compile every generic type that a deps.Set reaches: see
+// cacheCore.
 func inputsOf(r *result) *deps.Set { return r.inputs.(*deps.Set) }
 
-// A pin is shared by the copies of a result. L1 does not report evictions, so the inputs are dropped when the pin is garbage.
-type pin struct{ _ *byte } // the runtime batches small objects without pointers, which would delay that
+// A pin is an object that all copies of a result point to. L1 does not report evictions, so the result's inputs are
+// unregistered when the garbage collector frees the pin.
+//
+// The pin holds a pointer, because the runtime batches tiny objects without pointers, which would delay the cleanup.
+type pin struct{ _ *byte }
 
 // A computation is one call of Compute.
 type computation struct {
 	progress
 
 	key       anyKey
-	text      string             // of the key, for the search for cycles
-	notBefore localcache.Instant // the bound of its reads
-	own       readthrough.Flags  // of its reads; if there are any, it serves one reader and is not kept
+	text      string             // the key as text, for cycle detection
+	notBefore localcache.Instant // its reads must see every write from before this instant
+	own       readthrough.Flags  // one reader's bypass or bound; if set, the result is not cached
 
-	flight inflight.Flight[struct{}] // with claim, its place in the search for cycles
+	flight inflight.Flight[struct{}] // with claim, the computation's node in cycle detection
 	claim  inflight.Claim
 
 	done   chan struct{}
@@ -74,8 +79,9 @@ const (
 	forReuse             // the computation is an earlier one, whose result may be reusable
 )
 
-// wait returns an error if ctx ends first, or if the computation waits for the reader.
-// A wait forReuse returns no result if the reader may overtake the computation.
+// wait returns the computation's answer. It fails if ctx ends first, or if the computation in turn waits for the
+// reader, which is a cycle. With forReuse, it returns an empty answer as soon as the reader may start its own
+// computation instead: see maxSetbacks.
 func (run *computation) wait(ctx context.Context, r reader, why need) (none answer, err error) {
 	ctx, release := run.flight.Watch(ctx)
 	defer release()
@@ -101,7 +107,8 @@ func (run *computation) wait(ctx context.Context, r reader, why need) (none answ
 	return run.answer, nil
 }
 
-// start runs a computation on a goroutine of its own. It calls ended after the result is in L1, and before the readers get it.
+// start runs a computation on a goroutine of its own. It calls ended after the result is in L1, and before the readers
+// get it.
 func (c *cache) start(request *reqctx.Request, run *computation, ended func()) {
 	r := c.config.newResult(run.key.value)
 	r.inputs, r.err, r.pin = c.node.Inputs.NewSet(c.node.Servers), nearcache.ErrClosed, new(pin)
@@ -120,7 +127,8 @@ func (c *cache) start(request *reqctx.Request, run *computation, ended func()) {
 	}
 }
 
-// errDiscarded ends a computation that was cancelled, or that missed a value of its request. Other readers start over.
+// errDiscarded ends a computation that was cancelled, or that needed a context value of a reader that has already
+// returned. The other waiting readers start over.
 var errDiscarded = fmt.Errorf("nearcache: the computation was dropped, because its reader has left: %w", context.Canceled)
 
 // compute fills in the answer of a computation, and stores it.
@@ -174,23 +182,28 @@ func (c *cache) compute(ctx context.Context, request *reqctx.Request, run *compu
 	if failure != nil {
 		run.answer.owner = load.Owner()
 	}
-	if failure == nil && run.answer.stale == nil { // otherwise ServeStale may still need the previous value
+	// After a failure or a stale result, leave the previous value in L1, because ServeStale may still need it.
+	if failure == nil && run.answer.stale == nil {
 		if run.own == 0 && !isOvertaken {
 			c.store(run.key, r, previous, clipped)
 		}
 		if previous != nil {
-			inputsOf(previous).Release() // later reads must not go back to it
+			inputsOf(previous).Release() // so that no later read returns the older value
 		}
 	}
 	c.counts.computed(r.kept, failure)
 	span.End(inputsOf(r).Len(), r.kept, failure)
 }
 
-// settle waits for the invalidations of the writes that the previous computation has seen, such as the lease and the value of a
-// cold input. They may still be on their way, and would invalidate the next value too. So a value settles in two computations.
+// settle waits for outstanding invalidations before a value is computed again, if an input was written during the
+// previous computation. Without the wait, this could repeat:
+//
+//  1. A computation loads an input, which writes a lease and a value to Redis. Its result is not cached.
+//  2. The next computation reads that input.
+//  3. The invalidations of step 1 arrive late, and invalidate the second result too.
 func (c *cache) settle(ctx context.Context, previous *result) {
 	if previous != nil && inputsOf(previous).Written() && !c.node.NoRedis {
-		// A server that takes longer than the bound answers no hits, so waiting for it is useless.
+		// Wait at most MaxStaleness. The values of a server that lags further cannot be hits anyway.
 		ctx, cancel := context.WithDeadline(ctx, previous.ended.Add(c.node.MaxStaleness).Time())
 		defer cancel()
 		behind, _ := inputsOf(previous).Behind(previous.ended + 1)
@@ -207,7 +220,8 @@ const (
 	grace = 100 * time.Millisecond
 )
 
-// call calls Compute. It survives whatever Compute does.
+// call calls Compute on another goroutine. It turns a panic or a runtime.Goexit into an error, and abandons a Compute
+// that ignores its timeout.
 func (c *cache) call(
 	ctx context.Context, load *reqctx.Load, run *computation,
 ) (value erased.Value, stale *inflight.Staleness, err error) {
@@ -232,7 +246,8 @@ func (c *cache) call(
 		return value, nil, errDiscarded
 	}
 
-	limit, stop := context.WithTimeout(load.Worker(), c.config.Timeout) // ctx also ends when the readers leave
+	// Unlike ctx, limit does not end when the readers leave.
+	limit, stop := context.WithTimeout(load.Worker(), c.config.Timeout)
 	defer stop()
 	type returned struct {
 		value erased.Value
@@ -260,11 +275,11 @@ func (c *cache) call(
 	return r.value, call.Tainted(), r.err
 }
 
-// noteTTL is how long L1 remembers a computation whose value it does not keep, for settle and Explain.
+// noteTTL is how long L1 remembers the inputs of a computation whose value is not cached. settle and Explain use them.
 const noteTTL = time.Minute
 
-// store puts a result into L1. If the result is not valid, L1 gets it without its value.
-// clipped are the bytes of the value that can no longer be measured.
+// store puts a result into L1. If the value cannot be cached, L1 gets only the inputs and the reason. clipped is the
+// spare slice capacity that readonly.Clip has hidden, which still occupies memory.
 func (c *cache) store(key anyKey, r, previous *result, clipped int64) {
 	r.invalidatedBy = previous.lastInvalidation()
 	if previous.invalidation() != "" {

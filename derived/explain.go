@@ -19,14 +19,15 @@ type Explanation struct {
 	Kept   bool
 	Reason string
 
-	// Inputs are the Redis keys that the computation has read, sorted. They include the inputs of other derived values, unless L1
-	// had no room to keep those. A whole mirror is its prefix, followed by "*".
+	// Inputs are the Redis keys that the computation has read, sorted. They include the inputs of nested derived
+	// values, unless L1 had no room for those lists. A whole mirror appears as its prefix, followed by "*".
 	Inputs []string
 
-	// Expires is when a kept value expires. It is zero if there is no limit.
+	// Expires is when a cached value expires. It is zero if there is no limit.
 	Expires time.Time
 
-	// InvalidatedBy is the Redis key whose change last invalidated a value of this key, also an earlier one. It may be empty.
+	// InvalidatedBy is the Redis key whose change last invalidated this value, or an earlier value of the same key. It
+	// may be empty.
 	InvalidatedBy string
 }
 
@@ -48,7 +49,8 @@ func (e Explanation) String() string {
 	return b.String()
 }
 
-// Explain describes what L1 knows of a key. It computes nothing and does not use the network. L1 forgets all this when it evicts the key.
+// Explain describes what L1 knows of a key. It computes nothing and does not use the network. L1 forgets all this when
+// it evicts the key.
 func (c *Cache[K, V]) Explain(key K) Explanation {
 	return c.core.explain(key, maphash.Comparable(c.seed, key))
 }
@@ -74,7 +76,7 @@ func (c *cache) explain(key any, hash uint64) Explanation {
 	return e
 }
 
-// invalidation returns the input whose change has invalidated a kept value, or "". r may be nil.
+// invalidation returns the input whose change has invalidated a cached value, or "". r may be nil.
 func (r *result) invalidation() string {
 	if r != nil && r.kept {
 		if end := inputsOf(r).End(); end != nil && end.Changed {
@@ -84,7 +86,7 @@ func (r *result) invalidation() string {
 	return ""
 }
 
-// lastInvalidation is invalidation for this value or an earlier one.
+// lastInvalidation returns the input whose change last invalidated this value or an earlier value of the key, or "".
 func (r *result) lastInvalidation() string {
 	if r == nil {
 		return ""
@@ -99,12 +101,12 @@ type Stats struct {
 
 	Computations  uint64 // calls of Compute
 	Errors        uint64 // computations that failed; nearcache.ErrNotFound is no failure
-	NotKept       uint64 // computations that succeeded, and whose value was only returned: Explain says why
-	Invalidations uint64 // kept values that were computed again because an input had changed
+	NotKept       uint64 // successful computations whose value was not cached: Explain says why
+	Invalidations uint64 // cached values that were computed again because an input had changed
 }
 
 type counts struct {
-	refused                                      atomic.Uint64 // the view counted a hit, but the result did not answer
+	refused                                      atomic.Uint64 // L1 hits that were unusable; stats subtracts them
 	misses, coalesced                            atomic.Uint64
 	computations, errors, notKept, invalidations atomic.Uint64
 

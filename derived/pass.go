@@ -12,15 +12,15 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A pass is an outermost read together with the reads of its computations. It remembers those computations, so it computes each
-// value once, even if L1 cannot keep the value.
+// A pass is one read by the application, together with all nested reads of the computations that it causes. It
+// remembers those computations, so it computes each value once, even if L1 cannot cache the value.
 //
 // The computations of a pass begin after the pass, and so see every write of this node and every fence from before it.
 // They are therefore recent enough for all readers of the same pass or of an earlier one.
 type pass struct {
-	serial       uint64 // orders the passes, which equal clock readings cannot
+	serial       uint64 // orders the passes; began cannot, because two clock readings may be equal
 	began        localcache.Instant
-	computations sync.Map // a passEntry to its *computation
+	computations sync.Map // maps passEntry to *computation
 }
 
 var lastPass atomic.Uint64
@@ -34,8 +34,9 @@ type passEntry struct {
 
 type progressKey struct{}
 
-// attach returns the context for a Compute. It hides a bound in ctx from nested reads, which inherit the computation's bound.
-// They would otherwise count that bound from their own start, and share nothing.
+// attach returns the context for Compute, through which nested reads find the computation. It removes the read options
+// that ctx carries, as from goredis.MaxStaleness, because nested reads inherit the computation's staleness bound.
+// Otherwise each nested read would count the bound from its own start, and could share no computation.
 func (p *progress) attach(ctx context.Context) context.Context {
 	if extension.OptionsIn(ctx).Flags != 0 {
 		ctx = extension.WithOptions(ctx, readthrough.Options{})
@@ -43,21 +44,22 @@ func (p *progress) attach(ctx context.Context) context.Context {
 	return context.WithValue(ctx, progressKey{}, p)
 }
 
-// A reader is a read that is no plain hit.
+// A reader is the state of a read that the lookup in L1 did not answer at once.
 type reader struct {
 	readthrough.Query
 	request   *reqctx.Request // set once the read is a miss
 	pass      *pass
-	enclosing *progress          // of the computation that reads; nil for an outermost read
-	setbacks  int                // of the reads that enclose it
-	notBefore localcache.Instant // the bound that a computation must have
+	enclosing *progress          // the computation whose Compute makes this read, or nil
+	setbacks  int                // futile waits of the enclosing reads: see maxSetbacks
+	notBefore localcache.Instant // a computation must see every write from before this instant
 }
 
-// newReader places a read in a pass. o are its own options, without those that it inherits.
+// newReader returns the state of a read. A nested read joins the pass of the enclosing computation, and any other read
+// begins a pass. o are the read's own options, without inherited options.
 func (c *cache) newReader(ctx context.Context, key anyKey, q readthrough.Query, o readthrough.Options) reader {
 	r, call := reader{Query: q, notBefore: q.NotBefore}, inflight.CallOf(ctx)
 	bounded := o.Flags&readthrough.Bounded != 0
-	// Such a read must see writes that are later than the enclosing pass.
+	// A Fresh or BypassL1 read must see writes made after the enclosing pass began, so it begins a new pass.
 	fresh := o.Flags&readthrough.BypassL1 != 0 || bounded && (o.Staleness < 0 || q.NotBefore == localcache.Never)
 	if call != nil && call.Inputs != nil {
 		r.enclosing = ctx.Value(progressKey{}).(*progress)
@@ -71,17 +73,20 @@ func (c *cache) newReader(ctx context.Context, key anyKey, q readthrough.Query, 
 	if !bounded && q.NotBefore != localcache.Never {
 		r.notBefore = call.NotBefore // the default bound counts from the outermost read
 	} else if run := c.remembered(r, key, r.firstFlags()); run != nil && !run.serves(r) {
-		r.notBefore = max(r.notBefore, r.pass.began) // so that the next computation also serves later reads with this bound
+		// Tighten the bound, so that the next computation also serves the pass's later reads with the same
+		// MaxStaleness.
+		r.notBefore = max(r.notBefore, r.pass.began)
 	}
 	return r
 }
 
-// own returns the flags that a computation for this reader alone passes on to its reads.
+// own returns the reader's bypass and staleness flags. A computation for this reader alone passes them on to its reads.
 func (r reader) own() readthrough.Flags {
 	return r.Flags() & (readthrough.Bypass | readthrough.Bounded)
 }
 
-// firstFlags returns the flags of the computation that the reader tries first. They are 0 for a shared one.
+// firstFlags returns the flags of the computation that the reader tries first. They are 0, for a shared computation,
+// unless the reader has a bypass.
 func (r reader) firstFlags() readthrough.Flags {
 	if r.own()&readthrough.Bypass == 0 {
 		return 0
@@ -89,7 +94,8 @@ func (r reader) firstFlags() readthrough.Flags {
 	return r.own()
 }
 
-// serves reports whether the result of a computation answers a reader, whatever happens to its inputs. run may be nil.
+// serves reports whether a reader may take the result of a computation without checking the inputs. The computation
+// must be recent enough, and must not have failed for a reason that concerns only another reader. run may be nil.
 func (run *computation) serves(r reader) bool {
 	if run == nil || run.pass.serial < r.pass.serial || run.notBefore < r.notBefore {
 		return false
@@ -109,7 +115,8 @@ func (c *cache) remembered(r reader, key anyKey, own readthrough.Flags) *computa
 	return run
 }
 
-// remember adds a computation that has started, or that the caller is about to start. The caller holds mu.
+// remember records a computation in a pass, so that the pass's later reads of the key reuse it. The computation has
+// started, or the caller is about to start it. The caller holds mu.
 func (c *cache) remember(p *pass, run *computation) {
 	p.computations.Store(passEntry{c, run.key, run.own}, run)
 }

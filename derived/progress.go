@@ -2,14 +2,19 @@ package derived
 
 import "sync"
 
-// A reader that finds an earlier computation waits for it, because the result is usually reusable. If it is not, the
-// reader has had a setback, and needs the next computation. Setbacks at every level would double the wait per level.
-// So a nested reader overtakes the earlier computation, by starting the next one beside it, in two cases:
+// maxSetbacks limits the futile waits in a chain of nested reads.
 //
-//   - The earlier computation is delayed. A wait thus never includes the work that follows another reader's setback.
+// A reader that finds an earlier computation of its key waits for it, because the result is usually reusable. If the
+// result is outdated, the wait was futile (a setback), and the reader needs the next computation. Setbacks at every
+// level of nesting would double the wait per level. So in two cases a nested reader overtakes the earlier computation,
+// by starting the next computation at once:
+//
+//   - A nested read of the earlier computation has had a setback. So a wait never includes the recomputation that
+//     follows another reader's setback.
 //   - The enclosing reads have had maxSetbacks, and the earlier computation needs further computations.
 //
-// Both together keep the wait linear in the depth. A computation whose nested reads all hit is never overtaken.
+// Together, the two rules keep the wait linear in the depth. A computation whose nested reads all hit is never
+// overtaken.
 const maxSetbacks = 2
 
 // A stage is how far a computation has come. It only rises.
@@ -18,14 +23,14 @@ type stage uint8
 const (
 	started   stage = iota
 	nesting         // a nested read has needed a computation
-	delayed         // a nested read, at any depth, has had a setback
-	overtaken       // the next computation has started, so this result is not kept
+	delayed         // a nested read, at any depth, has waited for a result that it could not reuse
+	overtaken       // the key's next computation has started, so this result is not cached
 )
 
-// A progress is what a computation shares with its readers and its nested reads, whatever their types.
+// A progress tells the readers of a running computation which stage it has reached. Its nested reads raise the stage.
 type progress struct {
-	pass     *pass // of its reads
-	setbacks int   // of the reads that enclose it
+	pass     *pass // the pass that the computation's reads join
+	setbacks int   // futile waits of the enclosing reads: see maxSetbacks
 
 	mu       sync.Mutex
 	stage    stage
@@ -33,7 +38,8 @@ type progress struct {
 	risen    chan struct{} // closed when the stage rises; nil without a watcher
 }
 
-// raise reports whether the computation was still running. p is nil for an outermost read.
+// raise advances the stage and wakes the waiting readers. It does nothing and returns false if Compute has returned, or
+// if p is nil, as for an outermost read.
 func (p *progress) raise(to stage) bool {
 	if p == nil {
 		return false
@@ -61,7 +67,7 @@ func (p *progress) watch() (_ stage, returned bool, risen <-chan struct{}) {
 	return p.stage, p.returned, p.risen
 }
 
-// finish returns the final stage.
+// finish records that Compute has returned, and returns the final stage.
 func (p *progress) finish() stage {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -69,7 +75,8 @@ func (p *progress) finish() stage {
 	return p.stage
 }
 
-// mayOvertake reports whether a nested read of p stops waiting for an earlier computation at a stage.
+// mayOvertake reports whether a nested read of p should start its own computation, instead of waiting for an earlier
+// computation at the given stage: see maxSetbacks.
 func (p *progress) mayOvertake(earlier stage) bool {
 	return earlier >= delayed || earlier == nesting && p.setbacks >= maxSetbacks
 }

@@ -24,11 +24,13 @@ import (
 
 // Get returns the value of a key from L1, or else computes it. Concurrent readers of a key share one computation.
 //
-// Each input of the value satisfies the staleness bound of this read: Options.MaxStaleness, nearcache.MaxStaleness or nearcache.Fresh.
-// A read with a nearcache.Bypass passes it on to the typed reads of a computation of its own, whose result is not kept.
-// The contexts of goredis.Fresh, goredis.MaxStaleness and goredis.FromRedis work like those options for a value that reads go-redis.
+// Each input of the value satisfies the staleness bound of this read: Options.MaxStaleness, nearcache.MaxStaleness or
+// nearcache.Fresh. A read with a nearcache.Bypass gets its own computation, whose typed reads inherit the bypass, and
+// whose result is not cached. The contexts of goredis.Fresh, goredis.MaxStaleness and goredis.FromRedis work like those
+// options for a value that reads go-redis.
 //
-// One read computes each nested value once, even if that value is not kept. Only a nested read with a bound of its own may compute it again.
+// One read computes each nested value once, even if that value is not cached. Only a nested read with its own staleness
+// bound may compute the value again.
 //
 // A hit succeeds even if ctx has ended. Otherwise Get returns when ctx ends, and the computation goes on as a load
 // does: see https://github.com/go-nearcache/nearcache/blob/main/docs/loaders.md#the-contract.
@@ -55,7 +57,7 @@ func (c *Cache[K, V]) GetItem(ctx context.Context, key K, options ...nearcache.R
 	return c.read(ctx, key, lookup{hash, q, found, satisfies}, o)
 }
 
-// A lookup is a hash with the results of look.
+// A lookup holds the hash of a key and what cacheCore.look has returned for it.
 type lookup struct {
 	hash      uint64
 	query     readthrough.Query
@@ -108,9 +110,9 @@ func (c *cache) read(
 type answer struct {
 	*result
 	stale *inflight.Staleness
-	owner *reqctx.Request // to which a failure may be limited: see reqctx.Load.Owner
+	owner *reqctx.Request // the request in whose transaction Compute failed, or nil: see reqctx.Load.Owner
 
-	foreign reqctx.Foreign // whether the failure is the end of somebody else's context
+	foreign reqctx.Foreign // whether the error is the cancellation or timeout of another reader's context
 }
 
 func (a answer) discarded() bool { return a.err == errDiscarded } //nolint:errorlint // Compute may wrap it
@@ -120,13 +122,14 @@ func (a answer) failedForAnother(r reader) bool {
 	return a.owner != nil && r.request != nil && a.owner != r.request.Outermost()
 }
 
-// boundBy reports whether a context has a bound that a direct read of an input would obey. Only then does a hit search its context.
+// boundBy reports whether the value has read through a drop-in client, and ctx carries read options, as from
+// goredis.Fresh. The read must then obey those options. Hits of other values skip the search of the context.
 func (r *result) boundBy(ctx context.Context) bool {
 	return inputsOf(r).DropIn() && extension.OptionsIn(ctx).Flags != 0
 }
 
-// report tells an enclosing loader or Compute what a read has got. err is the error of a read without an answer.
-// It returns the staleness and the error for the reader.
+// report records a read's outcome in the enclosing loader or Compute, if there is one: its inputs, its staleness or its
+// failure. err is the error of a read without an answer. report returns the staleness and the error for the reader.
 func (c *cache) report(ctx context.Context, hash localcache.Key, a answer, err error) (*inflight.Staleness, error) {
 	outer := inflight.InputsOf(ctx)
 	if err == nil {
@@ -137,7 +140,8 @@ func (c *cache) report(ctx context.Context, hash localcache.Key, a answer, err e
 		_, value := c.config.payloadOf(a.result)
 		c.watch.Check(hash, value)
 	}
-	if err != nil { // the Config.NotFound of an enclosing loader may match a failure too
+	// Note every error as a possible not-found result, because an enclosing loader's Config.NotFound may match it.
+	if err != nil {
 		inflight.NoteAbsence(ctx)
 	}
 	if a.stale != nil {
@@ -152,7 +156,7 @@ func (c *cache) report(ctx context.Context, hash localcache.Key, a answer, err e
 	return nil, err
 }
 
-// resolve answers a read that is no plain hit. found is the result in L1, or nil.
+// resolve answers a read that the lookup in L1 did not satisfy. found is the result in L1, or nil.
 func (c *cache) resolve(
 	ctx context.Context, key anyKey, q readthrough.Query, o readthrough.Options, found *result,
 ) (answer, error) {
@@ -162,7 +166,8 @@ func (c *cache) resolve(
 	}
 	r := c.newReader(ctx, key, q, o)
 	if found != nil {
-		if c.config.hasKey(found, key.value) && !c.remembered(r, key, r.firstFlags()).serves(r) { // a fence may be slow, so the pass comes first
+		// Prefer a computation that this pass already has, because reuse may have to wait for a fence.
+		if c.config.hasKey(found, key.value) && !c.remembered(r, key, r.firstFlags()).serves(r) {
 			if a := c.reuse(ctx, found, q); a.result != nil {
 				return a, nil
 			}
@@ -172,7 +177,8 @@ func (c *cache) resolve(
 	return c.miss(ctx, key, r, found)
 }
 
-// tighten adds the options of a context to those of a read. They never loosen the bound, because typed inputs would not obey them.
+// tighten adds the options that a context carries to the options of a read. The context's options never loosen the
+// staleness bound, because reads of typed caches ignore them.
 func (c *cache) tighten(o, carried readthrough.Options) readthrough.Options {
 	if carried.Flags&readthrough.Bounded != 0 {
 		if o.Flags&readthrough.Bounded == 0 {
@@ -184,7 +190,8 @@ func (c *cache) tighten(o, carried readthrough.Options) readthrough.Options {
 	return o
 }
 
-// reuse answers with a result from before the read, if its inputs satisfy the read, after a fence if necessary.
+// reuse answers a read with an earlier result, if that result's inputs are unchanged within the read's staleness bound.
+// It waits for outstanding invalidations (a fence) if necessary. Otherwise it returns an empty answer.
 func (c *cache) reuse(ctx context.Context, r *result, q readthrough.Query) (none answer) {
 	switch {
 	case q.NotBefore == localcache.Never || inputsOf(r).End() != nil || localcache.Now() >= inputsOf(r).Deadline():
@@ -199,17 +206,18 @@ func (c *cache) reuse(ctx context.Context, r *result, q readthrough.Query) (none
 	if !slices.ContainsFunc(behind, func(s *servers.Server) bool { return !wants.WantsFence(s, localcache.Stale) }) {
 		notBefore := q.NotBefore
 		if unfenced = fence(ctx, behind); unfenced == nil {
-			notBefore = min(notBefore, q.Began) // see readpolicy.Fresh
+			notBefore = min(notBefore, q.Began) // after its own fence, a Fresh read accepts an equal watermark
 		}
 		if inputsOf(r).Covers(notBefore) && localcache.Now() < inputsOf(r).Deadline() {
 			return answer{result: r}
 		}
 	}
 	behind, asOf := inputsOf(r).Behind(q.NotBefore)
-	// The fence may learn of a lost connection a moment before the shard does.
+	// Check the fence's error too, because a fence can notice a lost connection just before L1 is suspended.
 	disconnected := errors.Is(unfenced, tracking.ErrLinkDown) || !slices.ContainsFunc(behind, func(s *servers.Server) bool { return s.Shard.Live() })
 	rules, now := c.node.Rules, localcache.Now()
-	servesStale := rules.OnDisconnect == readpolicy.ServeStale && !bounded && !inputsOf(r).Mirrored() // a mirror has a StaleLimit of its own
+	// ServeStale does not cover a value that has read a mirror, because a mirror has its own StaleLimit.
+	servesStale := rules.OnDisconnect == readpolicy.ServeStale && !bounded && !inputsOf(r).Mirrored()
 	if servesStale && len(behind) > 0 && disconnected && now < inputsOf(r).Deadline() && inputsOf(r).Covers(now.Add(-rules.StaleLimit)) {
 		return answer{result: r, stale: &inflight.Staleness{Age: now.Sub(asOf), Reason: nearcache.ErrDisconnected}}
 	}
@@ -229,7 +237,8 @@ func (c *cache) miss(ctx context.Context, key anyKey, r reader, refused *result)
 		return a, background.Cause(ctx)
 	}
 	// The computation outlives the read, whose caller may reuse the key's memory.
-	own, text, err := c.config.ownKey(key.value) // it may call the user's code, whose panic belongs to the reader
+	// Format the key on the reader's goroutine: that may call the user's code, and the reader must get its panic.
+	own, text, err := c.config.ownKey(key.value)
 	key.value = own
 	if err != nil {
 		return a, err
@@ -263,7 +272,8 @@ func (c *cache) miss(ctx context.Context, key anyKey, r reader, refused *result)
 // await joins or starts a computation, and waits for it.
 func (c *cache) await(ctx context.Context, key anyKey, text string, r reader, refused *result) (a answer, err error) {
 	if r.firstFlags() == 0 {
-		// A shared computation accepts stale inputs. A read with a bound of its own then has to compute again.
+		// A shared computation may use stale inputs. If it did, a read with its own staleness bound computes again
+		// alone.
 		if a, err = c.share(ctx, key, text, r, refused); err != nil || a.stale == nil || r.own() == 0 {
 			return a, err
 		}

@@ -6,18 +6,20 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A queue lets one shared computation of a key run at a time, apart from overtaken ones. cache.mu guards it.
+// A queue runs the shared computations of one key in turn. Only an overtaken computation runs beside its successor: see
+// maxSetbacks. cache.mu guards a queue.
 type queue struct {
 	running *computation // may be nil
-	next    *computation // has not started, so its readers may still raise its bound and its pass; may be nil
+	next    *computation // not started yet, so joining readers may still tighten its bound; may be nil
 	holders int          // the readers in share, and the running computations
 }
 
 // share answers a read with a shared computation.
 //
-// A computation that is already running may have read its inputs before the reader's own write, fence or bound. Unless it serves
-// the reader, its result answers only as one from L1 would. Otherwise the next computation does, which the first reader that
-// needs it starts. That one runs in the latest pass of its readers, so it serves them all.
+// A running computation may have read its inputs too early for this reader, for example before the reader's own write.
+// The reader then waits for the result, and checks its inputs as for a result from L1. If the check fails, the reader
+// uses the queue's next computation, which the first reader that needs it starts. That computation has the strictest
+// bound and the latest pass of its readers, so it is recent enough for all of them.
 func (c *cache) share(ctx context.Context, key anyKey, text string, r reader, refused *result) (answer, error) {
 	c.mu.Lock()
 	line := c.queues[key]
@@ -33,7 +35,7 @@ func (c *cache) share(ctx context.Context, key anyKey, text string, r reader, re
 		mine.pass = r.pass
 	}
 	line.holders++
-	var slow *computation // the reader may overtake it
+	var slow *computation // a running computation that this reader has stopped waiting for
 	defer func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -54,7 +56,7 @@ func (c *cache) share(ctx context.Context, key anyKey, text string, r reader, re
 			return c.startNext(ctx, r, line)
 		}
 		if earlier != nil {
-			mine.setbacks = max(mine.setbacks, r.setbacks+1) // it runs only if this wait is in vain
+			mine.setbacks = max(mine.setbacks, r.setbacks+1) // mine runs only if the wait below is futile
 		}
 		c.mu.Unlock()
 		refused = last
@@ -71,7 +73,8 @@ func (c *cache) share(ctx context.Context, key anyKey, text string, r reader, re
 			c.counts.coalesced.Add(1)
 			return a, nil
 		}
-		if ctx.Err() != nil { // it may have cut the fence short, and the result is then as good as before
+		// reuse may have failed only because ctx interrupted its fence, so do not start a computation.
+		if ctx.Err() != nil {
 			return answer{}, background.Cause(ctx)
 		}
 		if earlier != nil {
@@ -122,7 +125,7 @@ func (c *cache) join(ctx context.Context, r reader, run *computation) (answer, e
 	return run.wait(ctx, r, asAnswer)
 }
 
-// leave removes a queue with its last holder. The caller holds mu.
+// leave releases one hold on a queue, and removes the queue after the last. The caller holds mu.
 func (c *cache) leave(key anyKey, line *queue) {
 	if line.holders--; line.holders == 0 {
 		delete(c.queues, key)

@@ -16,16 +16,17 @@ type anyKey struct {
 	hash  localcache.Key // has only 64 bits of entropy, so a lookup also compares the key of the result
 }
 
-// A payload follows each result, in the same allocation.
+// A payload is the key and the value of a result. It follows the result in the same allocation.
 type payload[K comparable, V any] struct {
 	key   K
 	value V
 }
 
-// A resultView is a view of results with their payloads that shows only the results.
+// A resultView is the L1 view of a derived cache. Each entry is really a result followed by its payload, but this type
+// names only the result, so that it needs no type parameters.
 type resultView = localcache.View[result]
 
-// types has the functions for which a cache would need type parameters.
+// types has the operations that depend on K and V, so that the rest of the cache needs no type parameters.
 type types struct {
 	key, value reflect.Type
 
