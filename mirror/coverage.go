@@ -17,7 +17,7 @@ import (
 type scope struct {
 	pool   *servers.Pool
 	prefix string
-	slot   int // of the prefix's hash tag, or anySlot
+	slot   int // the cluster slot of the prefix's hash tag, or anySlot
 }
 
 const anySlot = -1
@@ -67,23 +67,24 @@ func (s scope) primaries() []*servers.Server {
 
 func (s scope) checkTracked() error { return s.pool.CheckTracked(s.prefix, s.primaries()) }
 
-// A coverage knows the slots whose keys may have changed without a push. A slot is covered from its scan until one of its holders
-// has a gap, or its holders change. A server outside a cluster holds all slots. mirror.mu guards a coverage.
+// A coverage tracks the cluster slots for which the mirror's copy is complete. A slot is covered from its scan until an
+// invalidation may have been lost. That happens when a server that holds the slot reconnects or is flushed, or when the
+// slot moves. A server outside a cluster holds all slots. mirror.mu guards a coverage.
 type coverage struct {
 	scope
 	seen    map[*servers.Server]observation
 	missing topology.SlotSet // the slots that are not covered
-	lost    topology.SlotSet // those that the running scan cannot restore
-	losses  uint64           // so far
+	lost    topology.SlotSet // slots uncovered since the running scan began; it cannot restore them
+	losses  uint64           // how often slots have been uncovered
 
-	covered state  // of the unmarked keys in the covered slots
+	covered state  // how recent the covered slots are, apart from keys with a mark
 	holes   []hole // the missing slots, oldest first
 
 	// The results of the last call of observe.
 	live    bool               // each primary has a tracking connection
-	pushed  localcache.Instant // the oldest watermark
-	placed  localcache.Instant // the oldest Placement; it limits the watermark too
-	flushed localcache.Instant // the latest end of an epoch
+	pushed  localcache.Instant // the oldest watermark of the primaries
+	placed  localcache.Instant // the time of the oldest CLUSTER NODES reply; it limits the watermark too
+	flushed localcache.Instant // when an event such as FLUSHALL or a slot move last cleared a primary's L1
 }
 
 // A hole is the missing slots that were last covered at the same time.
@@ -92,7 +93,7 @@ type hole struct {
 	slots *topology.SlotSet
 }
 
-// maxHoles limits coverage.holes. Further slots join the last hole, which makes them older.
+// maxHoles limits coverage.holes. Further slots join the last hole, and so count as older than they are.
 const maxHoles = 16
 
 type observation struct {
@@ -100,12 +101,15 @@ type observation struct {
 	placement *servers.Placement // nil outside a cluster, and before the first check
 }
 
-// observe compares the primaries with what it saw before.
+// observe updates the watermarks from the primaries. It uncovers the slots of each primary that is new, is gone or may
+// have lost invalidations, and the slots that have moved.
 func (c *coverage) observe() {
 	primaries := c.primaries()
 	c.live, c.pushed, c.placed = len(primaries) > 0, localcache.Never, localcache.Never
 	for _, s := range primaries {
-		c.pushed = min(c.pushed, s.Shard.AsOf()) // before the gaps, which then show that the watermark applies
+		// Read the watermark before Gaps. In the other order, a reconnect in between would go unnoticed, and its later
+		// watermark would vouch for the old copy.
+		c.pushed = min(c.pushed, s.Shard.AsOf())
 		c.live = c.live && s.Shard.Live() && !s.Degraded()
 		c.flushed = max(c.flushed, s.Flushed())
 		now := observation{s.Gaps(), s.Placement()}
@@ -174,7 +178,7 @@ func (c *coverage) owned(s *servers.Server) *topology.SlotSet {
 	return new(topology.SlotSet)
 }
 
-// lose uncovers slots.
+// lose marks slots as not covered, so that a scan must read their keys again.
 func (c *coverage) lose(slots *topology.SlotSet) {
 	if slots = within(slots, c.slots()); slots.Empty() {
 		return
@@ -199,7 +203,8 @@ func (c *coverage) reset() {
 
 func (c *coverage) incomplete() bool { return len(c.holes) > 0 }
 
-// whole returns the state of all unmarked keys. It advances even while some slot is always missing, as in a resharding.
+// whole returns how recent the entire copy is, apart from keys with a mark: the state of the oldest missing slots, if
+// there are any. The result advances even if some slot is missing at every moment, as during a resharding.
 func (c *coverage) whole() state {
 	if c.incomplete() {
 		return c.holes[0].state
@@ -222,7 +227,7 @@ type plan struct {
 	byServer map[*servers.Server]*topology.SlotSet
 }
 
-// Errors that pass when the topology has settled.
+// These errors end by themselves when the cluster's topology has settled.
 var (
 	errUncovered = errors.New("some slots have no tracked primary")
 	errMigrating = errors.New("a slot is moving to a primary that is not tracked yet, because it owned no slots")
@@ -267,7 +272,8 @@ func (c *coverage) begin() (*plan, error) {
 	return p, nil
 }
 
-// end covers the slots of a finished scan, except those that were lost meanwhile. It reports whether it has covered any.
+// end covers the slots of a finished scan, except those that were lost meanwhile. It reports whether it has covered
+// any.
 func (c *coverage) end(p *plan) bool {
 	restored := p.slots.Without(&c.lost)
 	c.missing = *c.missing.Without(restored)

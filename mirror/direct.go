@@ -12,19 +12,21 @@ import (
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 )
 
-// A flight fetches one key for the reads that the copy cannot answer. A key has at most one running flight, and one that waits for it.
-// Reads join only the waiting one, so its reply includes every write from before them.
+// A flight fetches one key from Redis for the reads that the copy cannot answer. A key has at most one running flight,
+// and one flight that waits for it. Reads join only the waiting flight, so its reply includes every write from before
+// those reads.
 type flight struct {
 	next *flight // guarded by mirror.mu
 	done chan struct{}
 
-	// The results.
+	// These results are set before done is closed.
 	entry   *entry
 	tracked bool  // the reply comes from the tracked owner of the key
 	err     error // why there is no entry
 }
 
-// ask returns a flight of a key that has not begun yet. The caller holds mu, and has seen that the mirror is not closed.
+// ask returns a flight for a key whose command has not been sent yet. The caller holds mu, and has checked that the
+// mirror is not closed.
 func (m *mirror) ask(ctx context.Context, key string) *flight {
 	if running := m.flights[key]; running != nil {
 		if running.next == nil {
@@ -81,7 +83,7 @@ func (m *mirror) land(key string, f *flight) *flight {
 	if f.next != nil {
 		m.flights[key] = f.next
 	} else if delete(m.flights, key); len(m.flights) == 0 {
-		m.flights = nil // a map does not shrink
+		m.flights = nil // free the memory, because a Go map does not shrink
 	}
 	return f.next
 }

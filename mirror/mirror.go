@@ -38,7 +38,8 @@ import (
 const DefaultMaxBytes = 64 << 20
 
 var (
-	// ErrTooLarge means that the keys do not fit Config.MaxBytes. All reads fail until a later scan finds that they fit.
+	// ErrTooLarge means that the keys do not fit Config.MaxBytes. All reads fail until a later scan finds that they
+	// fit.
 	ErrTooLarge = errs.Sentinel("nearcache: the mirror is too large")
 
 	// ErrLeased means that a cache is loading or writing the key, and that its previous state is too old for the read.
@@ -60,15 +61,16 @@ type Config[V any] struct {
 	// Version is the Config.Version of the cache that writes the keys. A key that lacks this version reads as an error.
 	Version string
 
-	// MaxBytes limits the memory of the keys and their decoded values. It does not count towards Options.MaxBytes. Default 64 MiB.
-	// While a change replaces keys, the mirror may briefly hold twice as much.
+	// MaxBytes limits the memory of the keys and their decoded values. It does not count towards Options.MaxBytes.
+	// Default 64 MiB. While a change replaces keys, the mirror may briefly hold twice as much.
 	MaxBytes int64
 
-	// StaleLimit lets a mirror that is past its bound answer from its last state, until that state is this old.
-	// Item.Stale identifies such answers. Reads with Fresh or MaxStaleness never get them, and Options.OnDisconnect
-	// does not apply. Default 0: Get asks Redis, and other reads wait or fail.
+	// StaleLimit lets a mirror that lags by more than Options.MaxStaleness answer from its last state, until that state
+	// is this old. Item.Stale identifies such answers. Reads with Fresh or MaxStaleness never get them, and
+	// Options.OnDisconnect does not apply. Default 0: Get asks Redis, and other reads wait or fail.
 	//
-	// Get returns ErrNotFound for a stale absence, even after a Client.Fence. So leave it 0 for a revocation list.
+	// With a StaleLimit, Get may return ErrNotFound for a key that exists by now, even after a Client.Fence. So leave
+	// it 0 for a revocation list.
 	StaleLimit time.Duration
 }
 
@@ -76,7 +78,7 @@ type Config[V any] struct {
 type valueType struct {
 	reflect.Type
 	newEntry   func() *entry
-	entryBytes int64 // with the value
+	entryBytes int64 // the size of an entry, including its value
 	valueOf    func(*entry) erased.Value
 }
 
@@ -132,8 +134,8 @@ func validate(c erasedConfig, n *node.Node) error {
 	return nil
 }
 
-// overlappingTagged returns a Tagged cache that may store items under a prefix, or nil. It recognizes the pair of caches that
-// nearcache.NewTagged documents.
+// overlappingTagged returns a Tagged cache that may store items under a prefix, or nil. It recognizes the pair of
+// caches that nearcache.NewTagged documents.
 func overlappingTagged(caches []*node.Cache, prefix string) *node.Cache {
 	for _, items := range caches {
 		base, isItems := strings.CutSuffix(items.Prefix, "item:")
@@ -145,7 +147,8 @@ func overlappingTagged(caches []*node.Cache, prefix string) *node.Cache {
 	return nil
 }
 
-// errNoItem tells the codec's own ErrNotFound from that for a missing version.
+// errNoItem replaces an ErrNotFound from the user's codec, which means that the key counts as absent. The library also
+// uses ErrNotFound for a value of another Config.Version, which a mirror reports as an error.
 var errNoItem = errors.New("no item")
 
 func (c erasedConfig) decoder() func([]byte) (erased.Value, error) {
@@ -166,8 +169,8 @@ func (c erasedConfig) decoder() func([]byte) (erased.Value, error) {
 	}
 }
 
-// A Mirror is a complete local copy of the keys under a prefix. Make it with [New]. All methods may be called from any goroutine.
-// All readers share its values, so treat what they point to as read-only.
+// A Mirror is a complete local copy of the keys under a prefix. Make it with [New]. All methods may be called from any
+// goroutine. All readers share its values, so treat what they point to as read-only.
 type Mirror[V any] struct {
 	_    [0]*V // prevents a conversion to a Mirror of another type
 	core mirrorCore
@@ -189,11 +192,11 @@ type mirrorCore interface {
 // mirror implements mirrorCore.
 type mirror struct {
 	switches readthrough.Switches
-	hitAsOf  atomic.Int64  // the watermark of the whole copy for hit, or unknown
+	hitAsOf  atomic.Int64  // the watermark for lock-free hits; unknown disables them
 	drops    atomic.Uint64 // how often the table was emptied
 	table    table         // changed under mu
 
-	prefixWarned atomic.Bool // see notFound
+	prefixWarned atomic.Bool // notFound has warned of a key that repeats the prefix
 
 	node       *node.Node
 	member     node.Mirror
@@ -206,50 +209,51 @@ type mirror struct {
 	telemetry  *telemetry.Mirror
 	scope      scope
 	recorded   atomic.Bool       // a Compute has read the mirror
-	wake       background.Signal // for run
+	wake       background.Signal // wakes the goroutine of run
 	life       context.Context   // ends with Close
 	stop       func() error
 	flying     sync.WaitGroup // the goroutines of flights
 	done       chan struct{}  // closed when run and all flights have returned
 
-	// Only run uses these.
+	// Only the goroutine of run uses these fields.
 	weight       send.ItemSize
-	resting      localcache.Instant // after a failure, only changed keys are read until then
-	reviewed     uint64             // coverage.losses when the last scan began, once it has read the known keys again
+	resting      localcache.Instant // after a failure, no scan starts before this instant
+	reviewed     uint64             // coverage.losses at the start of the last scan that reread the known keys
 	logged       error              // the last failure in the log, or nil after a success
 	loggedPolicy string
 
 	mu         sync.Mutex
 	coverage   coverage
-	emptied    localcache.Instant // when the mirror was made or dropped
-	fenced     localcache.Instant // when the last Client.Fence began that succeeded or found a connection down
-	barriers   int                // such fences and local flushes so far; later reads must see what preceded each
-	flushed    int                // the number of the last barrier that was a flush
+	emptied    localcache.Instant // when the mirror was created, or its copy last discarded
+	fenced     localcache.Instant // start of the last Client.Fence that succeeded or found a connection down
+	barriers   int                // counts those fences and local flushes: see barrier
+	flushed    int                // the value of barriers after the last flush
 	marks      map[string]*mark
-	marked     uint64 // marks so far
+	marked     uint64 // how many marks have been created; it numbers them
 	queue      []string
 	batch      []string           // the Redis keys that run is reading
-	backlog    int64              // bytes of the entries that only hold a mark
+	backlog    int64              // bytes of the placeholder entries of changed keys that are not in the copy
 	volatile   int                // present keys with a TTL
-	flights    map[string]*flight // the running ones
+	flights    map[string]*flight // the running direct fetches, by key
 	schedule   schedule
-	timer      *time.Timer   // for the schedule
+	timer      *time.Timer   // fires when the first entry of schedule is due
 	progress   chan struct{} // closed when a waiting read should look again; nil if none waits
 	watchers   map[*watcher]struct{}
 	broken     error // an ErrTooLarge until the next complete scan, or an ErrClosed
 	dropped    bool  // changes are ignored until the next scan begins
 	loaded     bool  // a scan has covered all slots
 	published  bool  // New has returned the mirror
-	unanswered bool  // Redis has failed the last flight, and answered no batch since
-	failure    error // of the last read that failed
+	unanswered bool  // the last direct fetch failed, and Redis has answered no batch since
+	failure    error // the error of the last read that failed
 	failedAt   localcache.Instant
 	stats      Stats
 }
 
 // New scans the prefix and returns the complete mirror. ctx bounds only New.
 //
-// The error wraps ErrTooLarge, or nearcache's ErrNoRedis, ErrNoTracking or ErrUnavailable, or it names an invalid field. With
-// Options.StartWithoutRedis, an unreachable Redis is no error: the client is not serving until the first scan is complete.
+// The error wraps ErrTooLarge, or nearcache's ErrNoRedis, ErrNoTracking or ErrUnavailable, or it names an invalid
+// field. With Options.StartWithoutRedis, an unreachable Redis is no error: the client is not serving until the first
+// scan is complete.
 func New[V any](ctx context.Context, client *nearcache.Client, config Config[V]) (*Mirror[V], error) {
 	untyped := erasedConfig{values: valueTypeOf[V](), encodes: config.Codec.Encode != nil}
 	untyped.Config = Config[erased.Value]{

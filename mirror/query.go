@@ -17,40 +17,43 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// A query is a read that takes the lock.
+// A query is the state of a read that the lock-free path could not answer.
 type query struct {
 	began, notBefore localcache.Instant
 	flags            readthrough.Flags
 	key              string         // empty for all keys
 	call             *inflight.Call // the loader or Compute that reads, or nil
-	inputs           *deps.Set      // of that Compute
-	picky            bool           // that call wants a more recent answer than a plain read
+	inputs           *deps.Set      // the inputs of the Compute that reads, or nil
+	picky            bool           // the reader is a loader, or a Compute with a bound below MaxStaleness
 	fenced           bool           // the read's own fence has succeeded
-	unfenced         error          // or failed
-	late             bool           // a read of one key, or of a Compute, has used up its patience
+	unfenced         error          // why the read's own fence has failed
+	late             bool           // the first, shorter wait is over: see patienceShare
 	last             bool           // the read cannot wait any longer
 
-	flight   *flight // the one that the read waits for
-	answered *flight // the one that has its answer
-	unasked  error   // why the last one had none
+	flight   *flight // the direct fetch that the read waits for
+	answered *flight // the direct fetch that has answered the read
+	unasked  error   // why the last direct fetch gave no answer
 
-	// Mirror.barriers at the first attempt. The read need not wait for later fences, which might never end.
+	// barriers is mirror.barriers at the read's first attempt. The read ignores later fences, because a steady stream
+	// of them could make it wait forever.
 	barriers  int
 	attempted bool
 
-	// Mirror.marked and the watermark when the unmarked keys first satisfied the read. It need not wait for later marks, which might never end.
+	// marked and asOf are mirror.marked and the watermark when the copy as a whole first satisfied the read. The read
+	// does not wait for keys that change later, because a steady stream of changes could make it wait forever.
 	marked uint64
-	asOf   localcache.Instant // 0 until then
+	asOf   localcache.Instant // 0 until the copy as a whole has satisfied the read
 
 	// The results of an attempt.
 	waits bool          // another attempt may succeed
-	fence bool          // after a fence
-	asks  bool          // after a flight
-	age   time.Duration // of a stale answer
-	old   bool          // the answer is within the bound, but may have changed since
+	fence bool          // the next attempt needs a fence first
+	asks  bool          // the next attempt needs a direct fetch first
+	age   time.Duration // the age of a stale answer, or 0
+	old   bool          // the answer is within the staleness bound, but the key may have changed
 }
 
-// A read of one key waits this fraction of RemoteTimeout for a fence or a batch. Then it asks Redis itself.
+// A read of one key waits RemoteTimeout/patienceShare for the copy to catch up. It then fetches the key from Redis
+// itself.
 const patienceShare = 4
 
 func (m *mirror) begin(ctx context.Context, from readthrough.Query, key string) query {
@@ -68,12 +71,13 @@ func (m *mirror) begin(ctx context.Context, from readthrough.Query, key string) 
 	} else {
 		q.inputs.AddAnywhere(m.node.Servers, m.keys.Full(key))
 	}
-	q.began = localcache.Now() // every later push reaches the inputs
+	q.began = localcache.Now() // from here on, an invalidation of the key also invalidates the derived value
 	return q
 }
 
-// await calls answer under the lock, once the mirror as a whole satisfies the read, until it succeeds or waiting cannot help.
-// A read of one key may get the answer of a flight instead.
+// await runs a read. Once the copy as a whole is recent enough, await calls answer under the lock. It retries until
+// answer succeeds or waiting cannot help. A read of one key may be answered by a direct fetch instead, which sets
+// q.answered.
 func (m *mirror) await(ctx context.Context, q *query, answer func() error) (err error) {
 	progress, err := m.attempt(ctx, q, answer)
 	if q.waits {
@@ -100,7 +104,8 @@ func (m *mirror) await(ctx context.Context, q *query, answer func() error) (err 
 	}
 	if err != nil || q.age > 0 {
 		q.inputs.Refuse(m.keys.Full(cmp.Or(q.key, "*")), "could not be read within its bound")
-	} else if q.old { // its invalidation has passed, or is lost
+		// The key's invalidation has already arrived or was lost, so nothing would invalidate the derived value later.
+	} else if q.old {
 		q.inputs.Refuse(m.keys.Full(cmp.Or(q.key, "*")), "came from a mirror that has not caught up with Redis")
 	}
 	if err == nil && q.age > 0 {
@@ -116,7 +121,9 @@ func (m *mirror) wait(ctx context.Context, q *query, progress <-chan struct{}, r
 		m.awaitFlight(ctx, q, retry)
 	case q.fence:
 		q.unfenced = m.node.Servers.FencePrimaries(ctx, m.scope.primaries())
-		if q.fenced = q.unfenced == nil; !q.fenced && q.key == "" { // the mirror is about to lose its connection or to scan
+		// A failed fence means that a disconnect or a scan follows. Len and All cannot ask Redis, so they wait for
+		// that.
+		if q.fenced = q.unfenced == nil; !q.fenced && q.key == "" {
 			_ = background.Wait(ctx, progress)
 		}
 	default:
@@ -140,7 +147,8 @@ func (m *mirror) awaitFlight(ctx context.Context, q *query, retry *background.Ba
 	}
 }
 
-// attempt is one try of await. If the read has to wait, it returns what is closed when the mirror has made progress.
+// attempt is one try of await. If the read has to wait, attempt returns a channel that is closed when the mirror has
+// made progress.
 func (m *mirror) attempt(ctx context.Context, q *query, answer func() error) (progress <-chan struct{}, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -178,16 +186,20 @@ var (
 	errRescans = errors.New("the mirror is being scanned")
 )
 
-// judgeAll returns why the mirror's unmarked keys do not satisfy a read, or nil. The caller holds mu.
+// judgeAll returns nil if the copy as a whole is recent enough for a read. Otherwise it returns the reason, and sets in
+// q what the read does next. judgeKey checks the keys that have a mark. The caller holds mu.
 func (m *mirror) judgeAll(q *query) error {
 	m.advance()
 	c, unmarked := &m.coverage, m.stateOf(q.key)
 	var cause error
 	switch {
 	case c.live && c.covers(q.key):
-		behind := c.pushed < q.notBefore && (!q.fenced || c.pushed < q.began) // see readpolicy.Fresh
+		// After its own fence, a Fresh read accepts a watermark equal to its start: see readpolicy.Fresh.
+		behind := c.pushed < q.notBefore && (!q.fenced || c.pushed < q.began)
 		placedAfter := m.fenced
-		if q.inputs != nil { // a slot move ends only the inputs from before its flush
+		// A slot move invalidates only the derived values that exist when it clears L1. So a later Compute needs a
+		// CLUSTER NODES reply from after that moment.
+		if q.inputs != nil {
 			placedAfter = max(placedAfter, c.flushed)
 		}
 		if !behind && c.placed >= q.notBefore && c.placed > min(placedAfter, q.began) {
@@ -229,7 +241,8 @@ func (q *query) flightErr() error {
 	return q.unasked
 }
 
-// prefersCurrent reports whether a read that has an old answer briefly tries for a current one. The result of a Compute can then be kept.
+// prefersCurrent reports whether a read should briefly wait for the current state, although an older state is within
+// its staleness bound. Reads inside a Compute do so, because a derived value is cached only if its inputs are current.
 func (q *query) prefersCurrent() bool {
 	return q.inputs != nil && q.unasked == nil && !q.late && !q.last
 }
@@ -237,14 +250,17 @@ func (q *query) prefersCurrent() bool {
 // failed reports whether Redis has not answered the read's last flight.
 func (q *query) failed() bool { return q.unasked != nil && !errors.Is(q.unasked, ErrLeased) }
 
-// judgeKey returns why the entry of a key with this mark does not satisfy a read, or nil. The caller holds mu.
+// judgeKey returns nil if a key's entry is recent enough for a read, and otherwise the reason. k is the key's mark, or
+// nil if the key has not changed. The caller holds mu.
 func (m *mirror) judgeKey(q *query, key string, k *mark) error {
 	if k == nil || k.asOf > q.began || q.asOf != 0 && k.serial > q.marked && k.asOf >= q.asOf {
 		return nil
 	}
-	outdated := k.asOf <= k.written || k.answer != nil && *k.answer != m.table.find(key).content() // this node knows a later state
+	// The entry is outdated if this node has written the key since, or a direct fetch has returned another value.
+	outdated := k.asOf <= k.written || k.answer != nil && *k.answer != m.table.find(key).content()
 	if !outdated && m.usable(q, k.state) {
-		if !q.prefersCurrent() || q.asOf == 0 || k.err != nil { // otherwise the key is being read again
+		// A Compute waits instead if the key is being read again without errors, so that its result can be cached.
+		if !q.prefersCurrent() || q.asOf == 0 || k.err != nil {
 			return nil
 		}
 	} else if !outdated && !k.leased && m.servesStale(q, k.state, k.err != nil || q.failed()) {
@@ -261,7 +277,8 @@ func (m *mirror) judgeKey(q *query, key string, k *mark) error {
 	return m.unavailable(k.failure(key))
 }
 
-// usable reports whether a state that may have changed since is within the read's bound, and notes that the answer is old.
+// usable reports whether a read may use a state that Redis may have changed since. The state must be within the read's
+// staleness bound, and newer than every fence before the read and every flush. If so, usable sets q.old.
 func (m *mirror) usable(q *query, s state) bool {
 	if s.asOf < q.notBefore || s.passed < max(q.barriers, m.flushed) {
 		return false
@@ -270,8 +287,9 @@ func (m *mirror) usable(q *query, s state) bool {
 	return true
 }
 
-// servesStale reports whether Config.StaleLimit allows a state, and notes its age. A read after a fence, and a picky one, tries for
-// a current state first, unless Redis is failing already.
+// servesStale reports whether Config.StaleLimit lets a read use a stale state, and records the state's age in q. A read
+// after a fence, in a loader, or in a Compute with a stricter bound first tries for a current state, unless Redis is
+// already failing.
 func (m *mirror) servesStale(q *query, s state, failing bool) bool {
 	now, triesFirst := localcache.Now(), !failing && (q.picky || s.passed < m.barriers)
 	if m.staleLimit == 0 || q.flags&(readthrough.Bounded|readthrough.BypassL1) != 0 || triesFirst && !q.last ||

@@ -24,8 +24,8 @@ type Item[V any] struct {
 	Key     string // without the prefix
 	Value   V
 	Deleted bool          // the key was deleted or has expired; only Watch sets this
-	Stale   bool          // the answer is past its bound: see Config.StaleLimit
-	Age     time.Duration // of a stale answer
+	Stale   bool          // the answer is older than MaxStaleness: see Config.StaleLimit
+	Age     time.Duration // the age of a stale answer
 }
 
 // An entryItem is an Item with the entry that holds its value, or with nil.
@@ -46,7 +46,8 @@ func typedYield[V any](yield func(Item[V], error) bool) func(entryItem, error) b
 // Get returns the value of a key, or nearcache.ErrNotFound. Any other error means that the key may exist.
 // While the copy cannot answer, as during a scan, Get asks Redis.
 //
-// Fresh and MaxStaleness work as for a cache. BypassL1 means Fresh, and a read with BypassRedis fails instead of using the network.
+// Fresh and MaxStaleness work as for a cache. BypassL1 means Fresh, and a read with BypassRedis fails instead of using
+// the network.
 func (m *Mirror[V]) Get(ctx context.Context, key string, options ...nearcache.ReadOption) (value V, err error) {
 	e, _, err := m.core.lookUp(ctx, key, extension.ReadOptions(options))
 	if e != nil {
@@ -55,7 +56,8 @@ func (m *Mirror[V]) Get(ctx context.Context, key string, options ...nearcache.Re
 	return value, err
 }
 
-// GetItem is Get for a caller that needs to know whether the answer is stale. It also sets Stale and Age beside ErrNotFound.
+// GetItem is Get for a caller that needs to know whether the answer is stale. It also sets Stale and Age beside
+// ErrNotFound.
 func (m *Mirror[V]) GetItem(ctx context.Context, key string, options ...nearcache.ReadOption) (Item[V], error) {
 	e, age, err := m.core.lookUp(ctx, key, extension.ReadOptions(options))
 	return typedItem[V](entryItem{Key: key, Value: e, Stale: age > 0, Age: age}), err
@@ -82,8 +84,9 @@ func (m *mirror) notFound(ctx context.Context, key string) error {
 	return errs.ErrNotFound
 }
 
-// hit answers a read without the lock if it can, with nil for an absent key. It must not allocate or block: measure changes with
-// "make bench". The watermark is read before the entry, as in L1.
+// hit answers a read without the lock if it can, with nil for an absent key. It must not allocate or block: measure
+// changes with "make bench". It reads the watermark before the entry, because a later watermark could cover a change
+// that the entry lacks.
 func (m *mirror) hit(q readthrough.Query, key string) (e *entry, hit bool) {
 	drops := m.drops.Load()
 	if int64(q.NotBefore) > m.hitAsOf.Load() || q.Flags()&readthrough.Recorded != 0 {
@@ -92,7 +95,9 @@ func (m *mirror) hit(q readthrough.Query, key string) (e *entry, hit bool) {
 	if _, e = probe(*m.table.slots.Load(), maphash.String(m.table.seed, key), key); e != nil {
 		return e, int64(q.Began) < e.hitUntil.Load()
 	}
-	return nil, m.drops.Load() == drops && key != "" && !strings.Contains(key, "nearcache") // see reserved
+	// The key is absent, unless the table was emptied meanwhile. An empty or possibly reserved key takes the slow path,
+	// which validates it.
+	return nil, m.drops.Load() == drops && key != "" && !strings.Contains(key, "nearcache")
 }
 
 func (m *mirror) get(ctx context.Context, from readthrough.Query, key string) (*entry, time.Duration, error) {
@@ -115,7 +120,8 @@ func (m *mirror) get(ctx context.Context, from readthrough.Query, key string) (*
 		return nil, 0, err
 	}
 	if f := q.answered; f != nil {
-		if e, due = f.entry, f.entry.due; !f.tracked { // otherwise the inputs get the push of each later write
+		// An untracked server sends no invalidation for later writes, so a derived value must not cache this answer.
+		if e, due = f.entry, f.entry.due; !f.tracked {
 			q.inputs.Refuse(m.keys.Full(key), "was read from a server that is not tracked for it")
 		}
 	}
@@ -126,8 +132,8 @@ func (m *mirror) get(ctx context.Context, from readthrough.Query, key string) (*
 	return e, q.age, e.err
 }
 
-// Len returns the number of keys, including those whose value does not decode. It fails if Get cannot tell whether some key exists.
-// Stats has the age of a stale answer.
+// Len returns the number of keys, including those whose value does not decode. It fails if Get cannot tell whether some
+// key exists. Stats has the age of a stale answer.
 func (m *Mirror[V]) Len(ctx context.Context, options ...nearcache.ReadOption) (n int, err error) {
 	return m.core.len(ctx, extension.ReadOptions(options))
 }

@@ -22,8 +22,8 @@ var (
 	errBacklog   = errors.New("too many changed keys wait to be read")
 )
 
-// scan restores the slots that are not covered. Tracking began earlier, so a listing has each key that does not change or move
-// meanwhile, and a push names each other one.
+// scan lists and reads the keys of the slots that are not covered. Tracking began before the scan. So the listing has
+// every key that does not change or move meanwhile, and an invalidation names every other key.
 func (m *mirror) scan(ctx context.Context) error {
 	if err := m.node.Servers.CheckPlacement(ctx, m.scope.primaries(), localcache.Now()); err != nil {
 		return err
@@ -32,17 +32,19 @@ func (m *mirror) scan(ctx context.Context) error {
 	m.advance()
 	losses := m.coverage.losses
 	p, err := m.coverage.begin()
-	if err = cmp.Or(m.scope.checkTracked(), err); err != nil { // after advance: whatever ends the tracking later is a gap
+	// Check tracking after advance. If tracking ends later, the next advance sees that, and uncovers the slots again.
+	if err = cmp.Or(m.scope.checkTracked(), err); err != nil {
 		m.mu.Unlock()
 		return err
 	}
-	if errors.Is(m.stats.Err, tracking.ErrLinkDown) || errors.Is(m.stats.Err, errUncovered) { // that has ended, and the scan may take long
+	// Clear the error of an outage that is over, because the scan may take long.
+	if errors.Is(m.stats.Err, tracking.ErrLinkDown) || errors.Is(m.stats.Err, errUncovered) {
 		m.stats.Err = nil
 	}
 	m.dropped = errors.Is(m.broken, errs.ErrClosed)
 	known := m.table.all()
 	m.mu.Unlock()
-	defer m.wake.Give() // the scan may have taken the signal of a later gap
+	defer m.wake.Give() // the scan may have consumed the wake-up for a later disconnect
 
 	return m.telemetry.Scan(ctx, func(ctx context.Context) error {
 		if err := m.reread(ctx, p, known); err != nil {
@@ -50,7 +52,8 @@ func (m *mirror) scan(ctx context.Context) error {
 		}
 		m.reviewed = losses
 		walked, listErr, err := m.discover(ctx, p)
-		if err == nil && m.node.Servers.Slotted() { // a key that has moved to a server behind the scan is missing until its push arrives
+		// In a cluster, a key can move to a server that the scan has already listed. Wait for that key's invalidation.
+		if err == nil && m.node.Servers.Slotted() {
 			err = m.fence(ctx)
 		}
 		if err == nil {
@@ -82,8 +85,8 @@ func (m *mirror) reread(ctx context.Context, p *plan, known []*entry) error {
 	return nil
 }
 
-// discover lists the primaries of a plan side by side, and reads the keys that the copy lacks. walked means that it has used SCAN.
-// listErr concerns only some primaries, whose slots stay missing.
+// discover lists the primaries of a plan side by side, and reads the keys that the copy lacks. walked means that it has
+// used SCAN. listErr concerns only some primaries, whose slots stay missing.
 func (m *mirror) discover(ctx context.Context, p *plan) (walked bool, listErr, err error) {
 	listing, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -143,10 +146,11 @@ func (m *mirror) list(ctx context.Context, p *plan, s *servers.Server, found cha
 	})
 }
 
-// step reads the changed keys and some further ones, and keeps the watermark of the covered slots moving. An error ends the scan.
+// step does one round of a scan. It reads the keys that have changed and the given listed keys, and advances the
+// watermark of the covered slots. An error ends the scan.
 func (m *mirror) step(ctx context.Context, p *plan, keys []string) error {
 	failure := cmp.Or(m.drain(ctx), m.read(ctx, keys))
-	_, _ = m.checkPlacement(ctx), m.checkLimit(ctx) // the end of the scan repeats both
+	_, _ = m.checkPlacement(ctx), m.checkLimit(ctx) // ignore errors: both checks run again later
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advance()
@@ -160,10 +164,10 @@ func (m *mirror) step(ctx context.Context, p *plan, keys []string) error {
 	case !m.loaded && send.NeedsOperator(failure):
 		return failure
 	}
-	return nil // a key that failed stays marked
+	return nil // a key whose read failed keeps its mark, and is read again
 }
 
-// commit covers the slots of a finished scan.
+// commit marks the slots of a finished scan as covered, so that reads may use their keys.
 func (m *mirror) commit(p *plan, walked bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -17,13 +17,13 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// unknown is the age of a state that no read accepts.
+// unknown is the watermark of data that may be arbitrarily old. No read accepts it.
 const unknown localcache.Instant = math.MinInt64
 
 // A state says how recent a part of the copy is.
 type state struct {
-	asOf   localcache.Instant // it reflects every write from before this instant
-	passed int                // and so many barriers
+	asOf   localcache.Instant // the data reflects every write from before this instant
+	passed int                // the data is newer than this many fences and flushes: see barrier
 }
 
 // An entry is the last state that was read for a key. An absent key has an entry only while it is marked.
@@ -32,15 +32,15 @@ type entry struct {
 	present  bool
 	volatile bool               // it has a TTL
 	err      error              // why a present key has no value
-	sum      uint64             // of what Redis holds, to recognize a write that changed nothing
-	bytes    int64              // towards MaxBytes
+	sum      uint64             // hash of the bytes in Redis, to recognize a write that changed nothing
+	bytes    int64              // memory that counts towards Config.MaxBytes
 	expired  localcache.Instant // from when the key has certainly expired
 
 	// Guarded by mirror.mu.
 	due   localcache.Instant // when the key may expire, or is read again
-	place int                // in mirror.schedule, from 1; 0 for none
+	place int                // position in mirror.schedule, from 1; 0 if not scheduled
 
-	// A hit reads these, so they are next to the value.
+	// A hit reads these fields, so they come last, next to the value in memory.
 	hash     uint64
 	key      string
 	hitUntil atomic.Int64 // hit may return the value before this instant
@@ -53,7 +53,7 @@ func (m *mirror) newEntry(key string) *entry {
 	return e
 }
 
-// A content tells the states of a key apart.
+// A content is a comparable summary of an entry. Two entries with equal contents hold the same data from Redis.
 type content struct {
 	present, readable bool
 	sum               uint64
@@ -66,16 +66,17 @@ func (e *entry) content() content {
 	return content{true, e.err == nil, e.sum}
 }
 
-// A mark says that Redis may hold something else than a key's entry.
+// A mark flags a key whose entry may differ from Redis, for example after an invalidation. The mark is removed when the
+// key has been read again.
 type mark struct {
-	state   // of the entry
+	state   // how recent the key's entry is
 	step    step
-	serial  uint64             // see Mirror.marked
+	serial  uint64             // the value of mirror.marked when the mark was created
 	written localcache.Instant // when this node last wrote the key
-	answer  *content           // what a flight has returned, until a later batch has read the key
-	raced   bool               // the running batch may be older than that answer
+	answer  *content           // what a direct fetch has returned, until a later batch has read the key
+	raced   bool               // the running batch may have read the key before that direct fetch
 	leased  bool               // the last successful read found a lease
-	err     error              // of the last read
+	err     error              // why the last read of the key failed
 }
 
 // failure is why the key cannot be read.
@@ -92,12 +93,12 @@ const (
 	expiring             // expires at some time within the round trip that read its TTL
 )
 
-// reserved reports whether nearcache uses a key for itself, such as a deletion marker.
+// reserved reports whether nearcache uses a key for itself, such as a tombstone.
 func reserved(key string) bool {
 	return strings.Contains(key, l2.ReservedPrefix) || servers.IsOwnKey(key)
 }
 
-// changed handles a push, or a write of this node.
+// changed queues a key to be read again, after an invalidation from Redis or a write of this node (own).
 func (m *mirror) changed(full string, own bool) {
 	key := full[len(m.keys.Prefix):]
 	if key == "" || reserved(full) {
@@ -109,9 +110,10 @@ func (m *mirror) changed(full string, own bool) {
 		return
 	}
 	now := localcache.Now()
-	m.expire(now) // an expired value must not come back as the previous state
+	m.expire(now) // first, so that an expired value is not served while the key is read again
 	m.advance()
-	if m.backlogged() && m.table.find(key) == nil { // a scan finds the key instead
+	// Too many new keys wait to be read. To limit memory, do not queue this key, and let a scan of its slot find it.
+	if m.backlogged() && m.table.find(key) == nil {
 		if slot := m.slotOf(key); own {
 			m.flush(slot)
 		} else {
@@ -129,12 +131,14 @@ func (m *mirror) changed(full string, own bool) {
 
 // The caller of each method below holds mu.
 
-// minBacklog is the least memory for the changed keys that the mirror does not hold. Their limit is otherwise Config.MaxBytes.
+// minBacklog is the lower bound of the memory limit for queued keys that are not in the copy yet. The limit is
+// Config.MaxBytes if that is larger.
 const minBacklog = 1 << 20
 
 func (m *mirror) backlogged() bool { return m.backlog > max(m.maxBytes, minBacklog) }
 
-// slotOf returns the least that a scan for a key restores.
+// slotOf returns the slots that a scan must cover to find a key: the key's slot in a cluster, and otherwise all of the
+// mirror's slots.
 func (m *mirror) slotOf(key string) *topology.SlotSet {
 	if !m.node.Servers.Slotted() {
 		return m.scope.slots()
@@ -142,8 +146,8 @@ func (m *mirror) slotOf(key string) *topology.SlotSet {
 	return oneSlot(tracking.Slot(m.keys.Prefix, key))
 }
 
-// answered keeps later reads from returning an older state than a flight has. It does not store the answer, whose order against
-// the batches is unknown.
+// answered records what a direct fetch has returned for a key, so that later reads do not return an older state. It
+// does not store the answer in the copy, because a concurrent batch may have read a newer or an older value.
 func (m *mirror) answered(key string, answer content) {
 	e, k, raced := m.table.find(key), m.marks[key], slices.Contains(m.batch, m.keys.Full(key))
 	if m.dropped || e.content() == answer && !raced && (k == nil || k.answer == nil) {
@@ -159,8 +163,9 @@ func (m *mirror) answered(key string, answer content) {
 	}
 }
 
-// barrier keeps later reads from using what is marked or out of sync now, even within their bound. Barriers are counted, because
-// equal clock readings prove no order.
+// barrier records a fence or a flush. Later reads must see every earlier write, so they may not use a marked key or an
+// out-of-sync copy, even within their staleness bound. Barriers are counted and not timed, because equal clock readings
+// prove no order.
 func (m *mirror) barrier() {
 	m.barriers++
 	m.hitAsOf.Store(int64(unknown))
@@ -175,7 +180,7 @@ func (m *mirror) flush(slots *topology.SlotSet) {
 	m.wake.Give()
 }
 
-// stateOf returns the state of a key unless it is marked. The empty key stands for all keys.
+// stateOf returns how recent the copy is for a key without a mark. The empty key stands for all keys.
 func (m *mirror) stateOf(key string) state {
 	if m.coverage.covers(key) {
 		return m.coverage.covered
@@ -183,7 +188,8 @@ func (m *mirror) stateOf(key string) state {
 	return m.coverage.whole()
 }
 
-// mark returns the mark of a key. A new mark is as old as the mirror's watermark, so the bound covers the time until the key is read.
+// mark returns the mark of a key, and creates it if necessary. A new mark starts at the mirror's watermark. So reads
+// may use the old entry while the key is read again, but only within their staleness bound.
 func (m *mirror) mark(key string) *mark {
 	if k := m.marks[key]; k != nil {
 		return k
@@ -209,7 +215,8 @@ func (m *mirror) enqueue(key string, k *mark) {
 	}
 }
 
-// apply stores what a read that started at began, after so many barriers, has found. A key that has changed since then stays queued.
+// apply stores a key's reply from a batch. began and barriers are the time and the value of mirror.barriers when the
+// batch was sent. A key that has changed since then stays queued.
 func (m *mirror) apply(next *entry, reply *l2.Reply, began localcache.Instant, barriers int) {
 	if reply.State == l2.Unavailable || reply.State == l2.Leased {
 		m.park(next.key, reply)
@@ -240,11 +247,12 @@ func (m *mirror) apply(next *entry, reply *l2.Reply, began localcache.Instant, b
 	m.plan(next, next.due)
 }
 
-// park keeps the previous state of a key whose read has told nothing, and plans another read. Redis may announce a lease's expiry late.
+// park handles a key whose read has failed or found a lease. It leaves the previous state in place, and schedules
+// another read. It cannot rely on an invalidation, because Redis may report a lease's expiry late.
 func (m *mirror) park(key string, reply *l2.Reply) {
 	k, pause := m.mark(key), retryPause
 	if k.raced, k.err = false, reply.Err; errors.Is(k.err, l2.ErrJustWritten) {
-		k.err = nil // Redis is not failing, and the push of that write follows
+		k.err = nil // not a failure: the key was just written, and its invalidation follows
 	} else if reply.State == l2.Leased {
 		k.leased, k.err, pause = true, ErrLeased, max(reply.TTL, retryPause)
 		if k.asOf == unknown { // there is no previous state
@@ -259,7 +267,8 @@ func (m *mirror) park(key string, reply *l2.Reply) {
 	}
 }
 
-// expire handles the entries that are due.
+// expire processes the entries whose due time has passed. It queues a parked key for another read, marks a key that may
+// have expired, and removes a key that has certainly expired.
 func (m *mirror) expire(now localcache.Instant) {
 	for len(m.schedule) > 0 && m.schedule[0].due <= now {
 		e := m.schedule[0]
@@ -269,7 +278,7 @@ func (m *mirror) expire(now localcache.Instant) {
 		case now < e.expired:
 			k = m.mark(e.key)
 			if k.step, k.asOf = expiring, min(k.asOf, e.due); e.due <= m.fenced {
-				k.passed-- // it may have expired before the last fence
+				k.passed-- // the key may have expired before the last fence, so reads must not use it
 			}
 			m.plan(e, e.expired)
 		default:
@@ -279,7 +288,7 @@ func (m *mirror) expire(now localcache.Instant) {
 	}
 }
 
-// plan sets when an entry is due.
+// plan schedules an entry for expire at due. localcache.Never removes the entry from the schedule.
 func (m *mirror) plan(e *entry, due localcache.Instant) {
 	if e.place != 0 {
 		heap.Remove(&m.schedule, e.place-1)
@@ -289,7 +298,8 @@ func (m *mirror) plan(e *entry, due localcache.Instant) {
 	}
 }
 
-// overhead is what a key costs besides its entry: its share of the table and the schedule, or a mark and its place in the queue.
+// overhead is what a key costs besides its entry: its share of the table and the schedule, or a mark and its place in
+// the queue.
 const overhead = 64
 
 // replace exchanges the entry of a key, and tells the watchers. Either entry may be nil.
@@ -334,7 +344,8 @@ func (m *mirror) count(e *entry, sign int) {
 	}
 }
 
-// overflow gives up the whole copy. A part of it would answer "not there" wrongly.
+// overflow discards the whole copy, because it exceeds Config.MaxBytes. A partial copy would report existing keys as
+// absent.
 func (m *mirror) overflow() {
 	m.drop(fmt.Errorf("%w: %q needs more than %d bytes for the keys under %q: raise Config.MaxBytes, or delete keys", ErrTooLarge, m.keys.Cache, m.maxBytes, m.keys.Prefix))
 }
@@ -342,12 +353,14 @@ func (m *mirror) overflow() {
 // drop empties the mirror. Reads and watches fail with the given error.
 func (m *mirror) drop(why error) {
 	m.hitAsOf.Store(int64(unknown))
-	m.drops.Add(1) // between the two, so that hit does not apply the old watermark to the empty table
+	// Count the drop before emptying the table. A hit that has read the old watermark then notices the drop, and does
+	// not report its key as absent.
+	m.drops.Add(1)
 	m.table.rebuild(nil)
 	m.coverage.reset()
 	m.marks, m.queue, m.schedule = make(map[string]*mark), nil, nil
 	m.stats.Keys, m.stats.Unreadable, m.stats.Bytes, m.backlog, m.volatile = 0, 0, 0, 0, 0
-	if m.broken == nil { // not again for each scan that overflows
+	if m.broken == nil { // only at the first drop, and not for each later scan that overflows
 		if m.emptied = localcache.Now(); why != nil {
 			m.node.Inputs.InvalidatePrefix(m.keys.Prefix, "belongs to a mirror that is closed or too large")
 		}
@@ -361,7 +374,7 @@ func (m *mirror) drop(why error) {
 	m.progressed()
 }
 
-// advance moves the mirror's watermarks.
+// advance checks the primaries for lost invalidations, and then advances the copy's watermark as far as they allow.
 func (m *mirror) advance() {
 	c := &m.coverage
 	if c.observe(); !c.live {

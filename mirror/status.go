@@ -18,12 +18,12 @@ import (
 // Stats describe a mirror. Counters start at New.
 type Stats struct {
 	Keys        int           // present keys
-	Unreadable  int           // those that read as an error
-	Bytes       int64         // towards Config.MaxBytes
-	Age         time.Duration // of the state, apart from leased keys; normally below half of Options.MaxStaleness
+	Unreadable  int           // present keys that read as an error
+	Bytes       int64         // memory that counts towards Config.MaxBytes
+	Age         time.Duration // age of the copy, apart from leased keys; normally below MaxStaleness/2
 	Scans       uint64        // complete scans of one or more primaries
-	StaleReads  uint64        // answered under Config.StaleLimit
-	FailedReads uint64        // failed by an outage, a lease or the byte limit
+	StaleReads  uint64        // reads that got a stale answer under Config.StaleLimit
+	FailedReads uint64        // reads that failed because of an outage, a lease or the byte limit
 	Err         error         // why the mirror is out of sync or reads fail, or nil
 }
 
@@ -58,7 +58,7 @@ func (m *mirror) currentStats() Stats {
 	if oldest == unknown {
 		oldest = m.emptied
 	}
-	stats.Age = max(now.Sub(oldest), 0) // the watermark can have passed now
+	stats.Age = max(now.Sub(oldest), 0) // a heartbeat may have advanced the watermark past now
 	stats.Err = cmp.Or(m.broken, stats.Err, ofKey, ofAll, ofRead, ofLease)
 	return stats
 }
@@ -73,7 +73,8 @@ func (m *mirror) whyBehind() error {
 
 func (m *mirror) snapshot() telemetry.MirrorSnapshot {
 	s := m.currentStats()
-	if errors.Is(s.Err, ErrTooLarge) { // an alert on the usage must not clear
+	// The oversized copy was discarded. Report it as full, so that an alert on memory usage keeps firing.
+	if errors.Is(s.Err, ErrTooLarge) {
 		s.Bytes = m.maxBytes
 	}
 	return telemetry.MirrorSnapshot{
@@ -107,7 +108,7 @@ const evictionRemedy = "use noeviction, or a volatile policy and keys without a 
 
 // evictingPolicy returns a maxmemory-policy under which a primary can evict a key of the mirror, or "".
 func (m *mirror) evictingPolicy() string {
-	if m.node.Embedded != nil { // it keeps the keys of open mirrors
+	if m.node.Embedded != nil { // an embedded store never evicts the keys of an open mirror
 		return ""
 	}
 	var volatile bool

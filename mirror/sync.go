@@ -28,12 +28,13 @@ const (
 
 var errOtherVersion = errors.New("it is stored in another version: give the mirror and its writer the same Config.Version")
 
-// run is the only goroutine that puts replies into the copy, so no reply can overtake a later one. It reports how the start went.
-// The first scan belongs to the trace of New.
+// run keeps the copy in sync until ctx ends. It is the only goroutine that stores replies, so an older reply cannot
+// overwrite a newer one. It sends the outcome of the first scan to started. That scan uses the context first, so that
+// it belongs to the trace of New.
 func (m *mirror) run(ctx, first context.Context, started chan<- error) {
 	defer close(m.done)
 	defer m.flying.Wait()
-	giveUp := localcache.Never // counts from the first failure, which may come late in a long scan
+	giveUp := localcache.Never // when New fails; counted from the first failure, which may come late
 	for current := first; ctx.Err() == nil; {
 		err := m.sync(current)
 		lasting := errors.Is(err, ErrTooLarge) || errors.Is(err, tracking.ErrNoTracking) || send.NeedsOperator(err)
@@ -60,13 +61,14 @@ func (m *mirror) run(ctx, first context.Context, started chan<- error) {
 	}
 }
 
-// sync reads the changed keys, and scans if pushes may have been missed. It returns why the mirror is not in sync.
+// sync reads the changed keys, and scans if invalidations may have been lost. It returns why the mirror is not in sync,
+// or nil.
 func (m *mirror) sync(ctx context.Context) error {
 	m.mu.Lock()
 	changes, err := len(m.queue), m.stats.Err
 	m.mu.Unlock()
 	if changes > 0 {
-		_ = m.telemetry.Update(ctx, m.drain) // the marks keep the errors
+		_ = m.telemetry.Update(ctx, m.drain) // each key's error is recorded in its mark
 	}
 	_ = m.checkLimit(ctx) // the next round tries again
 	if began := localcache.Now(); began >= m.resting {
@@ -92,7 +94,7 @@ func passes(err error) bool {
 	return errors.Is(err, errOvertaken) || errors.Is(err, errPartial) || errors.Is(err, errUncovered)
 }
 
-// restore covers the missing slots, if there are any. After a failure it sets when to try again.
+// restore scans the slots that are not covered, if there are any. After a failure it sets when to try again.
 func (m *mirror) restore(ctx context.Context, began localcache.Instant) (err error) {
 	var live, incomplete bool
 	look := func() { m.advance(); live, incomplete = m.coverage.live, m.coverage.incomplete() }
@@ -114,7 +116,8 @@ func (m *mirror) restore(ctx context.Context, began localcache.Instant) (err err
 	return err
 }
 
-// checkPlacement looks for slot moves about once a heartbeat. A derived value depends on all primaries, even if its mirror does not.
+// checkPlacement asks the mirror's primaries for slot moves, about once a heartbeat. Once a Compute has read the
+// mirror, it asks all primaries, because the derived value depends on all of them.
 func (m *mirror) checkPlacement(ctx context.Context) error {
 	pool := m.node.Servers
 	notBefore := localcache.Now().Add(-m.node.Heartbeat / 2)
@@ -131,8 +134,9 @@ func (m *mirror) fence(ctx context.Context) error {
 	return m.node.Servers.FencePrimaries(ctx, m.scope.primaries())
 }
 
-// checkLimit gives up a copy that exceeds Config.MaxBytes. The copy may still hold deleted keys beside those that replace them.
-// So it counts only the keys that are unmarked after a fence, which Redis has held at the same time.
+// checkLimit discards a copy that exceeds Config.MaxBytes. The copy may still hold deleted keys beside the keys that
+// replace them. So checkLimit waits for outstanding invalidations (a fence), and counts only keys without a mark. Redis
+// has held all of those at the same time.
 func (m *mirror) checkLimit(ctx context.Context) error {
 	var suspect bool
 	look := func() {
@@ -160,7 +164,8 @@ func (m *mirror) checkLimit(ctx context.Context) error {
 	return m.broken
 }
 
-// drain reads the keys that are queued now. Those that the copy holds come first, so that deleted keys make room.
+// drain reads the keys that are queued now. Keys that are already in the copy come first, so that deleted keys make
+// room for new keys.
 func (m *mirror) drain(ctx context.Context) error {
 	var held, added []string
 	m.mu.Lock()
@@ -176,7 +181,8 @@ func (m *mirror) drain(ctx context.Context) error {
 	return m.read(ctx, append(held, added...))
 }
 
-// read reads keys and applies the replies, in batches whose size follows that of the values. It returns the first failure.
+// read reads keys and applies the replies, in batches whose size follows that of the values. It returns the first
+// failure.
 func (m *mirror) read(ctx context.Context, keys []string) (failure error) {
 	var silent send.Timeouts
 	for len(keys) > 0 {
@@ -185,7 +191,9 @@ func (m *mirror) read(ctx context.Context, keys []string) (failure error) {
 		m.mu.Lock()
 		m.advance()
 		barriers, asking := m.barriers, ctx
-		if m.batch = batch; !m.coverage.live { // nothing else would notice that a primary was demoted
+		// Without a tracking connection, no heartbeat notices a demoted primary, so the read itself must check the
+		// role.
+		if m.batch = batch; !m.coverage.live {
 			asking = conn.FromPrimary(ctx)
 		}
 		m.mu.Unlock()
@@ -200,7 +208,9 @@ func (m *mirror) read(ctx context.Context, keys []string) (failure error) {
 			} else {
 				m.unanswered = false
 			}
-			if e := entries[i]; e.present && e.bytes > m.maxBytes || m.stats.Bytes/2 > m.maxBytes { // see checkLimit
+			// Allow twice MaxBytes here, because the copy may still hold deleted keys. checkLimit applies the exact
+			// limit.
+			if e := entries[i]; e.present && e.bytes > m.maxBytes || m.stats.Bytes/2 > m.maxBytes {
 				m.overflow()
 			}
 		}
@@ -255,7 +265,7 @@ func (m *mirror) decode(ctx context.Context, e *entry, reply *l2.Reply) {
 	e.bytes += m.sizer.Of(m.values.valueOf(e))
 }
 
-// decodeUnlessSame returns the key's current value if a write has changed nothing.
+// decodeUnlessSame decodes data. If the bytes are unchanged, it returns the key's current value without decoding.
 func (m *mirror) decodeUnlessSame(e *entry, data []byte) (erased.Value, error) {
 	old := m.table.find(e.key)
 	if old != nil && old.present && old.err == nil && old.sum == e.sum {

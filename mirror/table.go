@@ -12,10 +12,11 @@ type table struct {
 	slots      atomic.Pointer[[]atomic.Pointer[entry]] // open addressing; at most a quarter are used, so that most probes end at once
 	live, used int
 	tombstone  entry
-	listed     []*entry // the result of all until the next change
+	listed     []*entry // caches the result of the method all until the next change
 }
 
-// rebuild moves the entries to new slots. A reader of the old slots began before any later change.
+// rebuild moves the entries to a new array of slots. A concurrent lookup may still use the old array. That is safe,
+// because the lookup began before any change that the old array lacks.
 func (t *table) rebuild(entries []*entry) {
 	slots := make([]atomic.Pointer[entry], 1<<bits.Len(uint(5*len(entries)+8)))
 	for _, e := range entries {

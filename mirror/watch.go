@@ -8,10 +8,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A watcher has the keys that changed since it last got them, in the order of their first change. mirror.mu guards it.
+// A watcher is the state of one Watch loop: the changed keys that it has not yielded yet, in the order of their first
+// change. mirror.mu guards it.
 type watcher struct {
 	initial []string  // the keys that existed at the start
-	order   list.List // of change
+	order   list.List // holds values of type change
 	keys    map[string]*list.Element
 	err     error // ends the watch
 	wake    background.Signal
@@ -22,8 +23,8 @@ type change struct {
 	known bool // the watcher believes that the key exists
 }
 
-// maxUnseen is the backlog from which a watcher is not told of keys that came and went unseen. So its backlog is bounded by the
-// keys that exist and those that it knows.
+// maxUnseen is the queue length above which a watcher skips a key that was created and deleted before the watcher
+// yielded it. Beyond that length, a slow watcher's queue grows only by keys that exist or that it has yielded.
 const maxUnseen = 10_000
 
 func (w *watcher) add(key string, was, is bool) {
@@ -60,8 +61,8 @@ func (w *watcher) remove(key string) {
 // or is deleted. A key whose value does not decode comes with its error, and the loop goes on. A write of the same
 // bytes is no change.
 //
-// A slow loop skips intermediate states, but gets the final one, and delays nobody else. Watch has no staleness bound:
-// it is silent during an outage, and yields the differences afterwards.
+// A slow loop skips intermediate states, but gets the final state, and delays nobody else. Watch has no staleness
+// bound: it yields nothing during an outage, and yields the differences afterwards.
 //
 // The last result has an empty Key, and the error of ctx, ErrClosed or ErrTooLarge. A new Watch yields all keys again.
 func (m *Mirror[V]) Watch(ctx context.Context) iter.Seq2[Item[V], error] {
@@ -92,7 +93,8 @@ func (m *mirror) watch(ctx context.Context, yield func(entryItem, error) bool) {
 	}
 }
 
-// next returns the current state of the watcher's first key. Without a key, the error says why the watch has ended, if it has.
+// next returns the current state of the watcher's first key. Without a key, the error says why the watch has ended, if
+// it has.
 func (m *mirror) next(ctx context.Context, w *watcher) (item entryItem, err error) {
 	if err := background.Cause(ctx); err != nil {
 		return item, err
