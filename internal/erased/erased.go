@@ -1,7 +1,7 @@
 // Package erased passes the user's values through code without type parameters.
 //
-// Go compiles generic code again for each type argument, in each package that uses it. So only the public types and a few
-// small functions know the value type. Everything behind them holds a Value, and is compiled once.
+// Go compiles generic code again for each type argument, in each package that uses it. So only the public types and a
+// few small functions know the value type. Everything behind them holds a Value, and is compiled once.
 package erased
 
 import "reflect"

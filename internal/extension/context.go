@@ -7,11 +7,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 )
 
-// The commands of go-redis take no options, so their context carries the bound. A derived value that is built on them obeys it too.
+// The commands of go-redis take no options, so their context carries read options such as the staleness bound. A
+// derived value that reads through go-redis obeys those options too.
 
 type optionsKey struct{}
 
-// anyOptions saves the search of a context in a program that has never put options into one.
+// anyOptions is set by the first call of WithOptions. Until then, OptionsIn skips the search of the context.
 var anyOptions atomic.Bool
 
 // WithOptions returns a context that carries read options. They replace those of ctx.

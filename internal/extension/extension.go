@@ -1,5 +1,6 @@
-// Package extension gives the packages above the root package access to what a Client and a ReadOption do not export.
-// The root package sets the variables.
+// Package extension lets packages that import the root package, such as derived and mirror, reach the unexported parts
+// of a Client and a ReadOption. The root package sets the variables. They take any, because this package cannot import
+// the root package.
 package extension
 
 import (
@@ -18,7 +19,8 @@ var (
 	// OpenForDropIn takes nearcache.Options, and returns a *nearcache.Client: see adapter.Open.
 	OpenForDropIn func(ctx context.Context, options any) (any, error)
 
-	// DropInOf returns the drop-in client of a *nearcache.Client, for the replies that go-redis clients share with it.
+	// DropInOf returns the drop-in rueidis client of a *nearcache.Client. Attached go-redis clients share its cached
+	// replies.
 	DropInOf func(client any) (*rueidisclient.Client, error)
 
 	// RelayClientOf returns the relay.Client of a target that is or embeds a *nearcache.Client, and otherwise nil.
@@ -36,5 +38,6 @@ func ReadOptions[O any](options []O) (o readthrough.Options) {
 	return o
 }
 
-// TestAddress is the address in nearcachetest.Redis.Option. That option has DisableCache only for rueidis.NewClient.
+// TestAddress is the address in nearcachetest.Redis.Option. That option sets DisableCache only for the sake of
+// rueidis.NewClient, so nearcache.NewRueidis ignores DisableCache when it sees this address.
 const TestAddress = "nearcachetest.Redis"

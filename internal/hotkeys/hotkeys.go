@@ -1,4 +1,4 @@
-// Package hotkeys finds the keys that come most often among very many, in little memory.
+// Package hotkeys finds the most frequent keys in a large stream of keys, with little memory.
 package hotkeys
 
 import (
@@ -13,20 +13,21 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// room is how many keys are noted before the counter halves. A key that makes a hundredth of all is then known to about a tenth.
+// room is the sum of counts at which a Counter halves its counts and its sampling rate. The count of a key with 1 % of
+// the traffic is then accurate to about 10 %.
 const room = 1 << 13
 
-// A Counter counts keys. Up to some thousands it counts exactly. Beyond that it halves what it has counted and counts one of two from then on, then
-// one of four, and so on. The zero Counter is empty. All of its methods may be called from any goroutine.
+// A Counter counts keys. It is exact until the 8,192nd call of Add. It then halves its counts and samples one call in
+// two, later one in four, and so on. The zero Counter is empty. All methods may be called from any goroutine.
 type Counter struct {
-	halved atomic.Uint64 // how often
+	halved atomic.Uint64 // how often the counts were halved; Add samples one call in 2^halved
 
 	mu     sync.Mutex
 	counts map[string]uint64
 	noted  uint64
 }
 
-// A Count is how often a key has come.
+// A Count is the estimated number of times that a key was added.
 type Count struct {
 	Key   keycodec.Text `json:"key"`
 	Count uint64        `json:"count"`
@@ -38,11 +39,11 @@ func (c *Counter) Add(prefix, rest string) {
 	if !c.takes(draw) {
 		return
 	}
-	key := strings.Clone(prefix + rest) // which may be a part of something large
+	key := strings.Clone(prefix + rest) // do not retain a large buffer that the key may point into
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.takes(draw) {
-		return // it was halved meanwhile
+		return // another goroutine has halved the sampling rate meanwhile
 	}
 	lists.Put(&c.counts, key, c.counts[key]+1)
 	if c.noted++; c.noted == room {
@@ -66,7 +67,8 @@ func (c *Counter) halve() {
 	}
 }
 
-// Floor returns the least count that is evidence of a frequent key. A sample also contains keys that came once, with a multiple of their count.
+// Floor returns the smallest count from Top that proves a key to be frequent. Top scales sampled counts up, so a key
+// that was added once can appear with a high count.
 func (c *Counter) Floor() uint64 {
 	const samples = 8
 	if halved := c.halved.Load(); halved > 0 {
@@ -75,7 +77,7 @@ func (c *Counter) Floor() uint64 {
 	return 1
 }
 
-// Top returns the n keys that have come most often, the most frequent first.
+// Top returns the n most frequent keys, the most frequent first.
 func (c *Counter) Top(n int) []Count {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,4 +1,5 @@
-// Package audit compares samples of what L1 serves with Redis (Options.Verify) and with the source (Config.Shadow).
+// Package audit compares samples of what L1 serves with Redis (Options.Verify) and with the loader's result
+// (Config.Shadow).
 package audit
 
 import (
@@ -21,7 +22,7 @@ type Options struct {
 	LogKeys      bool
 }
 
-// A budget bounds the comparisons and their log lines.
+// A budget samples hits, and limits the rate of comparisons and of their log lines.
 type budget struct {
 	Options
 	sampler   ratelimit.Sampler

@@ -23,7 +23,7 @@ const (
 // announcementTime is how long a writer may take from its write in Redis to its announcement on a bus.
 const announcementTime = time.Second
 
-// Compare compares one entry with Redis for an operator. Unlike Verify, it counts and evicts nothing.
+// Compare compares one entry of L1 with Redis, for InspectHandler. Unlike Verify, it counts and evicts nothing.
 func Compare(ctx context.Context, p *readthrough.Pipeline, key string) Verdict {
 	var hit readthrough.Hit
 	hit.Key, hit.Hash = key, p.View.Key(key)
@@ -48,7 +48,7 @@ func Compare(ctx context.Context, p *readthrough.Pipeline, key string) Verdict {
 	return Different
 }
 
-// agrees reports whether a record matches the results of FromRedis.
+// agrees reports whether an entry of L1 matches what Pipeline.FromRedis has returned for its key.
 func agrees(p *readthrough.Pipeline, held *readthrough.Record, value erased.Value, state l2.State, err error) bool {
 	if held.Absent {
 		return state == absentState(held)

@@ -27,7 +27,7 @@ func NewShadow(o Options, reads *readthrough.Pipeline, counts *Counts) *Shadow {
 	return s
 }
 
-// Sample starts a comparison for some hits.
+// Sample picks a share of the hits, and compares each with the loader's result in the background.
 func (s *Shadow) Sample(ctx context.Context, hit readthrough.Hit) {
 	if hit.Stores() && s.sampler.Picks(hit.Hash, hit.Began) {
 		s.start(ctx, hit)
@@ -49,7 +49,7 @@ func (s *Shadow) start(ctx context.Context, hit readthrough.Hit) {
 		s.counts.Skipped.Add(1)
 		return
 	}
-	own := hit // declared here, so that a skipped sample allocates nothing
+	own := hit // the closure moves this copy to the heap, so a skipped sample allocates nothing
 	own.Key = strings.Clone(hit.Key)
 	s.reads.Scope.Go(values, func(ctx context.Context) {
 		defer s.busy.Store(false)

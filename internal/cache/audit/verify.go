@@ -44,7 +44,7 @@ type Verify struct {
 	Counts   *Counts
 }
 
-// Sample queues some hits for comparison.
+// Sample picks a share of the hits, and queues them for comparison with Redis.
 func (v *Verify) Sample(_ context.Context, hit readthrough.Hit) {
 	if v.Verifier.sampler.Picks(hit.Hash, hit.Began) && (!v.Verifier.allow() || !v.enqueue(hit)) {
 		v.Counts.Skipped.Add(1)
@@ -55,7 +55,7 @@ func (v *Verify) enqueue(hit readthrough.Hit) bool {
 	hit.Key = strings.Clone(hit.Key)
 	select {
 	case v.Verifier.queue <- func(ctx context.Context) {
-		if usercode.Run(func() { v.compare(ctx, hit) }) != nil { // the codec may end the goroutine
+		if usercode.Run(func() { v.compare(ctx, hit) }) != nil { // The user's codec may panic or call runtime.Goexit.
 			v.Counts.Unresolved.Add(1)
 		}
 	}:
@@ -65,11 +65,14 @@ func (v *Verify) enqueue(hit readthrough.Hit) bool {
 	}
 }
 
-// compare reads Redis first and fences afterwards. Whoever wrote the value in Redis did so before the fence, so L1 has been
-// told by then. If L1 still serves something else, an invalidation was lost.
+// compare reads Redis first, and then waits for outstanding invalidations (a fence). The value in Redis was written
+// before the fence, so its invalidation has reached L1 by then. If L1 still serves another value, an invalidation was
+// lost.
 func (v *Verify) compare(ctx context.Context, hit readthrough.Hit) {
 	p := v.Reads
-	if _, serves := p.Serves(hit); !serves { // round trips for it would let the next samples go stale too
+	// Skip an entry that L1 has stopped serving. Round trips for it would delay the queued samples until they are
+	// outdated too.
+	if _, serves := p.Serves(hit); !serves {
 		v.Counts.Unresolved.Add(1)
 		return
 	}
@@ -94,7 +97,7 @@ func (v *Verify) compare(ctx context.Context, hit readthrough.Hit) {
 	}
 }
 
-// absentState is what Redis holds for an absent record.
+// absentState returns what Redis should hold for a not-found result in L1: no key, or a not-found marker.
 func absentState(record *readthrough.Record) l2.State {
 	if record.Missing {
 		return l2.Missing

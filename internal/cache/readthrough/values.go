@@ -5,7 +5,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// stored is an entry of L1. The pipeline sees only its record.
+// stored is an entry of L1: a Record followed by the user's value. The pipeline has no type parameters, so it holds
+// only pointers to the Record.
 type stored[V any] = erased.Inline[Record, V]
 
 // CopyForReader returns the reader's copy of a shared value. clone may be nil.
@@ -16,7 +17,7 @@ func CopyForReader[V any](value V, clone *func(V) V) V {
 	return (*clone)(value)
 }
 
-// A ValueType has the operations for which the pipeline would need a type parameter.
+// A ValueType has the operations that depend on a cache's value type, so that the pipeline needs no type parameter.
 type ValueType interface {
 	// Of returns the value of a record in L1, without an allocation.
 	Of(*Record) erased.Value
@@ -26,11 +27,12 @@ type ValueType interface {
 
 	newView(local *localcache.Cache, name string) *recordView
 
-	// fill is localcache.View.Fill for a record and its value. An absence has an empty value.
+	// fill is localcache.View.Fill for a record and its value. A not-found result has an empty value.
 	fill(*recordView, localcache.Key, localcache.Token, Record, erased.Value, localcache.Instant, int64) localcache.FillResult
 }
 
-// A recordView is a view of stored values that shows only their records.
+// A recordView is the L1 view of a cache. Each entry is really a stored[V], but this type names only the Record at its
+// start, so that it needs no type parameter.
 type recordView = localcache.View[Record]
 
 // ValueTypeOf returns the ValueType of V. clone may be nil.

@@ -10,12 +10,13 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// An Advisor logs once for each context key that its values hinder background loads.
+// An Advisor warns when a value in the readers' contexts prevents background loads or splits their batches. It logs
+// once for each context key.
 type Advisor struct {
 	Logger *slog.Logger
 	Cache  string
 
-	advised sync.Map // of context keys
+	advised sync.Map // the context keys that have been logged
 }
 
 const remedy = ": set Config.DetachedRefresh if the loader needs only its key"
@@ -34,7 +35,8 @@ func (a *Advisor) stoppedRefreshes(connections, containers []any) {
 		"and it is or holds a map, a slice or a function"+remedy, containers)
 }
 
-// MissedByNested reports a value whose lack has discarded a detached load.
+// MissedByNested warns that a detached refresh was discarded, because another cache's loader looked up a context key
+// that the refresh does not carry.
 func (a *Advisor) MissedByNested(key any) {
 	a.advise("nearcache: a context value keeps a detached refresh from loading: the loader of another cache reads it: "+
 		"pass it to that read, or set Config.DetachedRefresh there too", []any{key})

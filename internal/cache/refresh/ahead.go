@@ -1,4 +1,5 @@
-// Package refresh decides when items are reloaded in the background, and which of them together. The read pipeline does the reloading.
+// Package refresh decides when items are reloaded in the background, and which of them together. The read pipeline does
+// the reloading.
 package refresh
 
 import (
@@ -17,7 +18,8 @@ import (
 )
 
 const (
-	// maxPending bounds the keys that Ahead tracks. Other keys are refreshed by a later read, or loaded when they expire.
+	// maxPending bounds the keys that Ahead tracks. Other keys are refreshed by a later read, or loaded when they
+	// expire.
 	maxPending = 1 << 16
 
 	// linger is how long a batch waits for further items.
@@ -46,20 +48,22 @@ type Ahead struct {
 	trial     chan struct{} // holds an element while a trial runs: see awaitTrial
 }
 
-// An attempt holds back further refreshes of the value that was due when it began.
+// An attempt records a key's last refresh. Until next, the value that was due at began is not refreshed again. A newer
+// value may be.
 type attempt struct {
 	began, next localcache.Instant // next is localcache.Never while the attempt is pending
 }
 
-// A scheduled item waits for its batch.
+// A scheduled is an item that waits for its refresh batch, with the request of the reader that found it due.
 type scheduled struct {
 	item    readthrough.DueItem
 	request *reqctx.Request
-	keys    reqctx.KeySet // by which it was grouped
+	keys    reqctx.KeySet // the context keys whose values chose the item's batch
 }
 
-// Schedule implements readthrough.Refresher. A batch holds only items whose readers agree on what the loader reads.
-// A detached refresh reads nothing of theirs.
+// Schedule implements readthrough.Refresher. Items share a batch only if their readers' contexts have equal values for
+// the keys that the loader looks up. A detached refresh uses no reader's context values, so any items can share its
+// batch.
 func (a *Ahead) Schedule(request *reqctx.Request, items []readthrough.DueItem, load readthrough.Loader) {
 	if !a.Detached {
 		a.schedule(request, items, load, request.Expected())
@@ -76,7 +80,8 @@ func (a *Ahead) Schedule(request *reqctx.Request, items []readthrough.DueItem, l
 	a.add(request.Cause(), scheduled{request: request}, items, how, run)
 }
 
-// schedule assumes that the loader looks up the given context keys.
+// schedule puts items into batches, grouped by the reader's values for keys. Those are the context keys that the loader
+// is expected to look up.
 func (a *Ahead) schedule(request *reqctx.Request, items []readthrough.DueItem, load readthrough.Loader, keys reqctx.KeySet) {
 	how, ok := grouping{alone: true}, request.Lasts(keys)
 	if ok && a.usesLoadMany(load) {
@@ -140,7 +145,9 @@ func (a *Ahead) runBatch(ctx context.Context, batch []scheduled, load readthroug
 	pauses = a.Refresh(ctx, readers, keysOf(items), load)
 }
 
-// awaitTrial lets one refresh run at a time while the loader may get nil for a value that its readers had.
+// awaitTrial runs refreshes one at a time while it is unknown which context values the loader needs. That is the case
+// if a reader's context cannot list its values, and no load has shown yet which to copy. The loader may then get nil
+// for a value that the reader had. The caller calls end after its refresh.
 func (a *Ahead) awaitTrial(ctx context.Context, readers *reqctx.Batch) (end func()) {
 	if !a.Loads || !readers.Untried() {
 		return func() {}
@@ -173,7 +180,8 @@ func keysOf(items []readthrough.DueItem) []string {
 	return lists.Map(items, func(item readthrough.DueItem) string { return item.Key })
 }
 
-// Claim reports false if a refresh of the item is pending, or ran a moment ago for the same value.
+// Claim reserves the refresh of an item for the caller. It reports false if a refresh is pending, if one ran a moment
+// ago for the same value, or if maxPending is reached.
 func (a *Ahead) Claim(item readthrough.DueItem) bool {
 	now := localcache.Now()
 	a.mu.Lock()

@@ -58,7 +58,8 @@ func (b *batcher[T]) add(ctx context.Context, spawn Spawn, item T, how grouping,
 	return started
 }
 
-// rival returns an item of another open batch if a group has none of its own.
+// rival returns an item of another group's open batch, if the given group has no open batch. The caller can then log
+// which context value has split the two batches.
 func (b *batcher[T]) rival(group reqctx.Group) (item T, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

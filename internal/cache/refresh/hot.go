@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	hotFor = 10 * time.Second      // after a key was last sampled
+	hotFor = 10 * time.Second      // how long a key stays hot after its last sampled hit
 	spread = 50 * time.Millisecond // the longest random delay, so that nodes do not all read at once
 )
 
 // hotSampler picks the hits that make a key hot, so that a hit pays for no counter of its own.
 var hotSampler = ratelimit.NewSampler(1.0 / 64)
 
-// Hot rereads frequently read items after an invalidation: see Config.RefreshInvalidated. It implements readthrough.Sampler.
-// Set the exported fields before use.
+// Hot rereads frequently read items after an invalidation: see Config.RefreshInvalidated. It implements
+// readthrough.Sampler. Set the exported fields before use.
 type Hot struct {
 	Spawn     Spawn
 	Read      func(ctx context.Context, keys []string, origin reqctx.Origin, loads bool)
@@ -32,7 +32,7 @@ type Hot struct {
 	Batches   bool // the cache has LoadMany
 	PerSecond int
 	Keys      *HotKeys       // its lock also guards breaker
-	Refused   *atomic.Uint64 // counts the reads that PerSecond prevents
+	Refused   *atomic.Uint64 // counts the rereads that PerSecond prevents
 
 	batcher batcher[*hotKey]
 	breaker breaker
@@ -57,8 +57,13 @@ func (h *Hot) Invalidated(hash localcache.Key) {
 	})
 }
 
-// Undone repeats a read whose result a local invalidation has evicted or voided. A write of this node invalidates its key when
-// the reply arrives, which may be long after the push has started the read. The push has already counted towards the rate.
+// Undone repeats the reread of a hot key, if this node's own write has discarded the result:
+//
+//  1. This node writes the key, and the invalidation from Redis starts a reread.
+//  2. The write's reply arrives later, and the writer invalidates the key in L1.
+//  3. That evicts the new value or cancels its fill, and no further invalidation follows.
+//
+// The repeat does not count towards PerSecond, because step 1 has counted.
 func (h *Hot) Undone(hash localcache.Key, evicted bool) {
 	h.schedule(hash, func(k *hotKey, _ localcache.Instant) bool {
 		repeat := k.repeatable && (evicted || k.reading > 0)

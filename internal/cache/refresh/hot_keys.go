@@ -10,8 +10,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// HotKeys holds the hot keys of all caches of a client, within a share of L1's budget. When that is used up, the key that was
-// sampled longest ago makes room.
+// HotKeys holds the hot keys of all caches of a client, within a share of L1's budget. When that is used up, the key
+// that was sampled longest ago makes room.
 type HotKeys struct {
 	maxBytes int64
 	reserve  func(bytes int64)
@@ -27,20 +27,21 @@ type hotKey struct {
 	hash       localcache.Key
 	place      *list.Element
 	until      localcache.Instant
-	observed   reqctx.Coverage // of its readers' contexts
+	observed   reqctx.Coverage // which context keys were checked in its readers' contexts
 	pending    bool            // a read is about to start
-	repeatable bool            // the last invalidation has not been used for Undone yet
-	reading    int             // reads that have started
+	repeatable bool            // Undone may repeat the reread once for the last invalidation
+	reading    int             // rereads in progress
 }
 
 const (
-	hotShare    = 16  // the fraction of MaxBytes that hot keys may take
+	hotShare    = 16  // hot keys may take 1/hotShare of MaxBytes
 	hotKeyBytes = 176 // a hotKey, its list element and its slot in the map
 )
 
 func (k *hotKey) bytes() int64 { return hotKeyBytes + int64(len(k.key)) }
 
-// NewHotKeys returns an empty table for an L1 with the given budget. It reports what it takes and frees to reserve.
+// NewHotKeys returns an empty table for an L1 with the given budget. The table calls reserve with each change of its
+// size in bytes.
 func NewHotKeys(budget int64, reserve func(bytes int64)) *HotKeys {
 	return &HotKeys{maxBytes: budget / hotShare, reserve: reserve}
 }

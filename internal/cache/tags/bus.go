@@ -14,12 +14,15 @@ import (
 // maxAnnounced bounds Index.announced. A forgotten generation is announced again.
 const maxAnnounced = 4096
 
-// announceGenerations tells all nodes about the generations that a write has found in Redis, unless this node has done so before.
+// announceGenerations publishes on the bus an invalidation of each tag whose generation a write has found in Redis. It
+// skips the generations that this node has announced before.
 //
-// Other nodes may still use an earlier generation, and would not notice a write under the new one. Redis may have evicted the earlier
-// one, or its replacement may not be announced yet. The zero generation stands for none.
+// Other nodes may still use an earlier generation, and would not notice a write under the new generation. Redis may
+// have evicted the earlier generation, or its replacement may not be announced yet. The zero Generation means that the
+// tag has none.
 func (x *Index) announceGenerations(ctx context.Context, byName map[string]Generation) error {
-	if !x.Unpushed || x.Embedded { // each embedded store has its own generations, and the others would delete theirs
+	// Each embedded store has its own generations, and an announcement would make the other nodes delete theirs.
+	if !x.Unpushed || x.Embedded {
 		return nil
 	}
 	var keys []string
@@ -47,8 +50,9 @@ func (x *Index) announceGenerations(ctx context.Context, byName map[string]Gener
 	return nil
 }
 
-// Translate invalidates an item that a node with another Redis, or with none, has announced. It reports whether the key
-// names an item. A node with Redis announces the item's location, and a node without Redis the item's own tag.
+// Translate applies a bus invalidation from a node that uses another Redis, or none, and so has other generations. A
+// node with Redis announces the item's location, and a node without Redis announces the item's own tag. Translate
+// invalidates the same item on this node. It reports whether the key names an item.
 func (x *Index) Translate(full string) (isItem bool) {
 	location, located := strings.CutPrefix(full, x.Items.Prefix)
 	key, isOwnTag := strings.CutPrefix(full, x.TagKeys.Full(ownName("")))
@@ -71,8 +75,9 @@ func (x *Index) Translate(full string) (isItem bool) {
 	return true
 }
 
-// awaitPeers is Node.AwaitPeers for a read with its own bound. It must precede the delivery of pending deletions,
-// because the fence may bring another one.
+// awaitPeers waits for other nodes' bus messages, on a client with an embedded store and RequireBus. Only a read with
+// its own staleness bound, with BypassL1, or inside a loader waits. Call awaitPeers before sending pending deletions,
+// because a message may queue another deletion.
 func (x *Index) awaitPeers(ctx context.Context, r Reader) {
 	const ownBound = readthrough.Bounded | readthrough.BypassL1
 	if x.Embedded && r.asksRedis() && (r.Options.Flags&ownBound != 0 || inflight.CallOf(ctx) != nil) {
@@ -80,8 +85,9 @@ func (x *Index) awaitPeers(ctx context.Context, r Reader) {
 	}
 }
 
-// localOptions returns the options for the generations of a client without Redis. Only a message ends those, so only a bound applies.
-// BypassRedis stays, so that the read waits for no fence.
+// localOptions returns the options for reading generations on a client without Redis. Only an invalidation replaces
+// such a generation, so only the staleness bound applies. BypassRedis stays too, so that such a read waits for no
+// fence.
 func (x *Index) localOptions(o readthrough.Options) readthrough.Options {
 	if x.Watermark == nil {
 		return readthrough.Options{}
@@ -90,8 +96,9 @@ func (x *Index) localOptions(o readthrough.Options) readthrough.Options {
 	return o
 }
 
-// outdateUnconfirmed changes the results of LoadLocal, unless they are recent enough for a read. A generation that L1 cannot confirm is
-// loaded again, and must not lead back to the items of a tag whose invalidation is still on its way.
+// outdateUnconfirmed makes LoadLocal return new generations if the bus lags behind a read's staleness bound. The read
+// then loads its generations again. If it got the same ones, it would find the items of a tag whose invalidation is
+// still on its way.
 func (x *Index) outdateUnconfirmed(ctx context.Context, o readthrough.Options) {
 	if x.Watermark == nil {
 		return

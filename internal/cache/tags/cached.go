@@ -7,7 +7,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
-// GenerationsIn returns the Generations in a cache whose value type is Generation.
+// GenerationsIn adapts a read pipeline whose value type is Generation to the Generations interface.
 func GenerationsIn(cache *readthrough.Pipeline) Generations { return cachedGenerations{cache} }
 
 type cachedGenerations struct{ *readthrough.Pipeline }

@@ -14,7 +14,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// knownOptions read the generations that this node uses, however old they are. Delete compares them with those in Redis.
+// knownOptions are the options for reading the generations that this node uses, however old they are. Delete compares
+// them with the generations in Redis.
 var knownOptions = readthrough.Options{
 	Flags:     readthrough.Bounded | readthrough.ForWrite | readthrough.AnyType,
 	Staleness: GenerationTTL,
@@ -22,14 +23,14 @@ var knownOptions = readthrough.Options{
 
 // Delete calls do with the locations of items, and also deletes the items wherever other releases store them.
 //
-// It deletes under the generations in L1 while it reads those in Redis. If they differ, it calls do again. The order of the
-// deletion and the read does not matter, because both follow the change of the source. Delete creates no generation:
-// a tag without one has no items.
+// Delete deletes under the generations in L1 while it reads the generations in Redis. If they differ, it calls do
+// again. The order of the deletion and the read does not matter, because both follow the change of the database. Delete
+// creates no generation: a tag without a generation has no items.
 //
 // do and Delete return an error if the whole deletion is rejected, and otherwise nil or one result per item.
 // Delete must not be called without Redis.
 func (x *Index) Delete(ctx context.Context, keys []string, do func(locations []string) ([]error, error)) ([]error, error) {
-	defer x.changes.Add(1) // see Write
+	defer x.changes.Add(1) // changes the throwaway generation: see Write
 	taggings, err := x.taggingsOf(keys)
 	if err != nil {
 		return nil, err
@@ -82,7 +83,8 @@ type deletion struct {
 	rejection error
 }
 
-// deleteUnder deletes the items that a reading locates, unless they were already deleted there.
+// deleteUnder deletes each item at its location under the given generations, unless this call has already deleted it
+// there.
 func (d *deletion) deleteUnder(read *reading) {
 	var moved []int
 	for i, key := range d.keys {
@@ -117,12 +119,14 @@ func (x *Index) readL1(ctx context.Context, names []string) (read reading, compl
 	return read, true
 }
 
-// evictOutdated makes this node's readers leave the generations that Redis has replaced, although no push has arrived yet.
+// evictOutdated evicts from L1 the generations that differ from those in Redis, without waiting for their
+// invalidations. Otherwise this node's readers could still find a deleted item at its old location.
 func (x *Index) evictOutdated(known, current *reading) {
 	for name, g := range current.found {
 		if known.found[name] != g {
 			x.Node.Invalidate(x.TagKeys.Full(name), localcache.Local)
 		}
-		x.Generations.EvictIf(name, func(held Generation) bool { return held != g }) // see generationsOf
+		// L1 may also hold a generation from before a disconnect, which ServeStale would use.
+		x.Generations.EvictIf(name, func(held Generation) bool { return held != g })
 	}
 }

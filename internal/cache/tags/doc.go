@@ -1,21 +1,27 @@
-// Package tags maps the keys of a tagged cache to locations.
+// Package tags maps the keys of a tagged cache to locations. A location is the key under which an item is stored.
 //
-// Each tag has a generation, which is cached like any item. An item is stored under its key preceded by the XOR of the
-// generations of its tags. Invalidating a tag replaces its generation, so its items are no longer found.
+// Each tag has a generation: a random number that is stored in Redis and cached like any item. An item's location is
+// the XOR of its tags' generations, followed by its key. Invalidating a tag replaces its generation, so readers stop
+// finding its items.
 //
 // # Why it is coherent
 //
-//   - A read gets the generations under the same bound as the item. Anything stored under them was loaded after they were created.
+//   - A read gets the generations under the same staleness bound as the item. Any value stored under a generation was
+//     loaded after that generation was created.
 //   - A running load is stored under the old generations, where new readers do not look.
-//   - A write fences for the generations after the source has changed. If a tag is invalidated later, loads under the new generation see the changed
-//     source.
-//   - A deletion reads the generations from Redis instead, while it deletes under those in L1. If they differ, it deletes again.
-//   - A lost generation is replaced by compare-and-set with an unused number. If that is deleted at once, the reader uses a private one, as if it had
-//     come just before the deletion.
-//   - A generation has no items when it is created. So its creator leases its items without a fetch, and fetches those that it cannot lease.
-//   - Another release may give the item other tags, and so another key. Each release records its tags in a per-item key before it loads or writes. A
-//     writer reads that record after changing the source, and deletes the other copies. A load recorded later has seen the change.
-//   - While Redis is unavailable, readers use a throwaway generation, and their loads have no lease. Every write or invalidation that the node learns
-//     of changes it.
-//   - Without Redis, a node derives the generation from the tag and its count of invalidations, so concurrent readers agree and share loads.
+//   - A write reads the current generations after the database has changed. If a tag is invalidated later, loads under
+//     the new generation see that change.
+//   - A deletion deletes under the generations in L1, and meanwhile reads the generations from Redis. If they differ,
+//     it deletes again.
+//   - If Redis has lost a generation, a reader creates a new one by compare-and-set. If the new generation is deleted
+//     at once, the reader uses a private random generation, as if it had read just before the deletion.
+//   - A new generation has no items. So its creator takes their leases without a fetch, and fetches only the items that
+//     it cannot lease.
+//   - Another release of the program may give an item other tags, and so another location. Each release records its
+//     tags in the item's registry key before it loads or writes. A writer reads that key after changing the database,
+//     and deletes the other copies. A load that is recorded later has seen the change.
+//   - While Redis is unavailable, readers use a throwaway generation, and their loads have no lease. That generation
+//     changes with every write or invalidation that the node learns of.
+//   - Without Redis, a node derives the generation from the tag and its count of invalidations, so concurrent readers
+//     agree and share loads.
 package tags

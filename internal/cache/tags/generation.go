@@ -14,14 +14,17 @@ import (
 type Generation [16]byte
 
 const (
-	// GenerationTTL is how long an unused tag keeps its generation. When it expires, the tag's items are no longer found.
+	// GenerationTTL is how long an unused tag keeps its generation. When it expires, the tag's items are no longer
+	// found.
 	GenerationTTL = 30 * 24 * time.Hour
 
-	// GenerationRenewal is the remaining share of the TTL at which a read restarts it. That is rare, because it invalidates all nodes.
+	// GenerationRenewal is the remaining share of GenerationTTL at which a read restarts the TTL. Restarts should be
+	// rare, because each invalidates the generation on all nodes.
 	GenerationRenewal = 0.5
 
-	// RegisteredRenewal is GenerationRenewal under per-key tracking: a read restarts the TTL after an hour.
-	// Redis remembers each connection that has read a generation, also a closed one, until the key changes.
+	// RegisteredRenewal replaces GenerationRenewal under per-key tracking: a read restarts the TTL after an hour. Redis
+	// remembers each connection that has read a generation, even a closed connection, until the key changes. The
+	// restart frees that memory.
 	RegisteredRenewal = 1 - float64(time.Hour)/float64(GenerationTTL)
 
 	// LocationBytes is the length of the encoded generation that precedes an item's key.
@@ -34,7 +37,7 @@ func NewGeneration() (g Generation) {
 	return g
 }
 
-// Encode returns the form in Redis.
+// Encode returns the generation as Redis stores it, in hexadecimal.
 func (g Generation) Encode() ([]byte, error) { return hex.AppendEncode(nil, g[:]), nil }
 
 // Decode is the inverse of Generation.Encode.
@@ -47,7 +50,7 @@ func Decode(data []byte) (g Generation, err error) {
 
 // add combines generations by XOR, so the sum changes whenever one of them does.
 func (g *Generation) add(other *Generation) {
-	const half = len(g) / 2 // a word at a time, because every tagged hit adds
+	const half = len(g) / 2 // XOR 8 bytes at a time, because every tagged hit runs this
 	words := binary.LittleEndian
 	words.PutUint64(g[:], words.Uint64(g[:])^words.Uint64(other[:]))
 	words.PutUint64(g[half:], words.Uint64(g[half:])^words.Uint64(other[half:]))
@@ -68,14 +71,17 @@ func (g Generation) Locate(key string) string {
 // KeyOf is the inverse of Generation.Locate.
 func KeyOf(location string) string { return location[LocationBytes:] }
 
-// throwaway returns the generation of reads that cannot learn the real one. It changes with each write and invalidation that
-// this node knows of. Its first six bytes are zero: whole base64 digits, and too many to occur by chance.
+// throwaway returns a substitute generation for reads that cannot get the real generation, as during a Redis outage. It
+// changes with each write and invalidation that this node knows of. Its first six bytes are zero, so Findable can
+// recognize it. They make eight whole base64 digits, too many to occur by chance.
 //
-// Redis never holds an item under it. The pipeline shares such loads, and keeps their results, as it does for any other load without a lease.
+// Redis never holds an item under this generation. The pipeline shares such loads and caches their results as it does
+// for any other load without a lease.
 func (x *Index) throwaway() (g Generation) {
 	binary.BigEndian.PutUint64(g[8:], x.changes.Load()+x.Generations.Changes())
 	return g
 }
 
-// Findable reports false for a location under a throwaway generation. It implements readthrough.Registry.
+// Findable reports whether writers can find an item at a location. They cannot if the location has the throwaway
+// generation of an outage. Findable implements readthrough.Registry.
 func (x *Index) Findable(location string) bool { return !strings.HasPrefix(location, "AAAAAAAA") }

@@ -20,13 +20,14 @@ import (
 )
 
 const (
-	maxTags = 64  // of one item; each costs a lookup in L1 on every read
+	maxTags = 64  // per item; each tag costs a lookup in L1 on every read
 	all     = "*" // the name of the tag that every item has
 )
 
 // Generations is the cache of generations, by tag name: see GenerationsIn.
 type Generations interface {
-	Cached(ctx context.Context, head, tail string, q readthrough.Query) *Generation // of the name head+tail, or nil
+	// Cached returns the generation that L1 holds for the tag name head+tail, or nil.
+	Cached(ctx context.Context, head, tail string, q readthrough.Query) *Generation
 	GetMany(ctx context.Context, names []string, o readthrough.Options) (map[string]Generation, readthrough.Report)
 	Prefetch(names []string) // fills L1 with existing generations, in the background
 	Query(context.Context, readthrough.Options) readthrough.Query
@@ -63,7 +64,8 @@ type Index struct {
 	Generations Generations
 	Node        Node
 
-	// Redis is nil on a client without Redis. Each node then has generations of its own, and every item has a tag of its own.
+	// Redis is nil on a client without Redis. Each node then has generations of its own, and every item has a tag of
+	// its own.
 	Redis Redis
 
 	// Inputs has the derived values that have read items. It is nil on a client without Redis.
@@ -72,27 +74,28 @@ type Index struct {
 	// Renew replaces the generations of tags on all nodes.
 	Renew func(ctx context.Context, names []string) error
 
-	// Unpushed means that Redis sends no invalidations for the generations, and a bus does: see bus.go.
+	// Unpushed means that the invalidations of generations come over a bus, and not from Redis: see bus.go.
 	Unpushed bool
 
 	// Embedded means that Redis is an embedded store.
 	Embedded bool
 
-	// Watermark is that of a client without Redis, or nil if it has none.
+	// Watermark returns the instant up to which a client without Redis has applied all bus messages. It is nil if the
+	// client has no such watermark.
 	Watermark func() localcache.Instant
 
 	HasLoader func() bool
 	Restores  bool // the cache has Load or LoadMany: see node.LoaderInfo
 	LeaseTTL  time.Duration
 
-	changes atomic.Uint64 // that this node made and Generations does not count
+	changes atomic.Uint64 // this node's writes and invalidations that Generations.Changes omits: see throwaway
 
 	mu        sync.Mutex
-	announced map[Generation]bool // see announceGenerations
-	changedAt localcache.Instant  // see outdateUnconfirmed
+	announced map[Generation]bool // the generations that this node has announced on the bus
+	changedAt localcache.Instant  // when outdateUnconfirmed last changed the local generations
 }
 
-// tagName escapes a tag, so that it cannot collide with all or ownName.
+// tagName escapes a user's tag, so that it cannot collide with the built-in tag names, which begin with "*".
 func tagName(tag string) string {
 	if strings.HasPrefix(tag, all) {
 		return all + tag
@@ -100,7 +103,8 @@ func tagName(tag string) string {
 	return tag
 }
 
-// ownName is the name of the tag that only this item has, on a client without Redis.
+// ownName returns the name of the tag that only this item has, on a client without Redis. With Redis, it names the
+// item's registry key.
 func ownName(key string) string { return ownHead + key }
 
 const ownHead = all + "="
@@ -112,7 +116,7 @@ func (x *Index) checkTag(tag string) error {
 	return nil
 }
 
-// namesOf returns the distinct names of an item's tags, without all.
+// namesOf returns the distinct names of an item's tags, without the tag "*" that every item has.
 func (x *Index) namesOf(key string) ([]string, error) {
 	names, err := x.userNamesOf(key)
 	if err == nil && x.Redis == nil {
@@ -176,8 +180,8 @@ func (x *Index) renew(ctx context.Context, names []string) error {
 	return x.Renew(ctx, names)
 }
 
-// LoadLocal is the loader of generations on a client without Redis. The result changes only with an invalidation. So readers
-// agree on it and share loads, also when they race, bypass L1, or find the bus down.
+// LoadLocal is the loader of generations on a client without Redis. The result changes only with an invalidation. So
+// readers agree on it and share loads, also when they race, bypass L1, or find the bus down.
 func (x *Index) LoadLocal(_ context.Context, name string) (Generation, error) {
 	current := x.throwaway()
 	sum := sha256.Sum256(append(current[:], name...))

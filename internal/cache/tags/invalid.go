@@ -10,10 +10,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// DeleteInvalid handles the keys that a deletion would reject, and returns an ErrInvalidKey for each. The result is nil for the others.
-// The keys come from outside the program, so one that makes the tags function panic is invalid, too.
+// DeleteInvalid finds the keys that Delete would reject, and returns an ErrInvalidKey for each. The result is nil for
+// the other keys. The keys come from outside the program, so a key that makes the tags function panic is invalid too.
 //
-// Another release may have valid tags for such a key. DeleteInvalid deletes that item, and returns Redis's error if it cannot.
+// Another release may have valid tags for such a key. DeleteInvalid deletes that item, and returns Redis's error if it
+// cannot.
 func (x *Index) DeleteInvalid(ctx context.Context, keys []string) []error {
 	failures := make([]error, len(keys))
 	var untagged []int

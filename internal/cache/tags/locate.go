@@ -18,13 +18,14 @@ import (
 // A Reader describes a read of items.
 type Reader struct {
 	Options readthrough.Options
-	Loads   bool // it has a loader, and so can do without Redis
+	Loads   bool // the read has a loader, so it can succeed while Redis is unavailable
 }
 
 func (r Reader) asksRedis() bool { return r.Options.Flags&readthrough.BypassRedis == 0 }
 
-// Locate returns where an item is stored now, within the reader's freshness bound.
-// It delivers a pending deletion first. A location found earlier could be older than the one that the deletion empties.
+// Locate returns where an item is stored now, within the reader's staleness bound. It first sends the item's pending
+// deletion, if there is one. A location found before that could be an older location, which the deletion does not
+// clear.
 func (x *Index) Locate(ctx context.Context, key string, r Reader) (location string, err error) {
 	var place Place
 	if err := x.LocateItem(ctx, key, r, &place); err != nil {
@@ -33,12 +34,12 @@ func (x *Index) Locate(ctx context.Context, key string, r Reader) (location stri
 	return place.Location(key), nil
 }
 
-// A Place says where an item is stored, and what the search for it has shown.
+// A Place is the result of LocateItem: an item's location, and what the read of its generations has shown.
 type Place struct {
-	Head      [LocationBytes]byte // of the location, which ends with the item's key
-	At        localcache.Instant  // the last clock reading of the search, for the read of the item
-	KnownMiss bool                // the search has created one of the generations, so Redis holds no item under it
-	Stale     inflight.Staleness  // of a generation from beyond the bound; otherwise its Reason is nil
+	Head      [LocationBytes]byte // the encoded generation; the location is Head plus the item's key
+	At        localcache.Instant  // the latest clock reading, which the read of the item reuses
+	KnownMiss bool                // LocateItem created a generation, so Redis cannot hold the item
+	Stale     inflight.Staleness  // has a Reason only if a generation is past the staleness bound
 }
 
 // Location returns the key under which the item is stored.
@@ -84,7 +85,8 @@ func (x *Index) LocateMany(
 	return locations, failures, knownMiss
 }
 
-// Current returns the locations that readers still use. The others belong to generations that have been replaced, or that are unknown.
+// Current returns those of the given locations that readers still use. It omits a location whose generations have been
+// replaced or cannot be read.
 func (x *Index) Current(ctx context.Context, locations []string) (current []string) {
 	now, failures, _, _ := x.locateMany(ctx, lists.Map(locations, KeyOf), readthrough.Options{Flags: readthrough.Optional})
 	for i, location := range locations {
@@ -95,8 +97,9 @@ func (x *Index) Current(ctx context.Context, locations []string) (current []stri
 	return current
 }
 
-// record lets a write of this node find the derived values that have read an item. The item's Redis key is not enough:
-// the writer may use a newer generation, whose push has not arrived yet.
+// record registers items as inputs of the enclosing derived value, under names that do not depend on generations. A
+// write of this node can then invalidate that value. The item's Redis key is not enough: the writer may use a newer
+// generation, whose invalidation has not arrived yet.
 func (x *Index) record(ctx context.Context, keys ...string) {
 	if inputs := inflight.InputsOf(ctx); inputs != nil && x.Inputs != nil {
 		for _, key := range keys {
@@ -105,7 +108,7 @@ func (x *Index) record(ctx context.Context, keys ...string) {
 	}
 }
 
-// tagOptions drops BypassL1, which is about the items alone.
+// tagOptions returns the options for reading an item's generations. It drops BypassL1, which applies only to the item.
 func tagOptions(o readthrough.Options) readthrough.Options {
 	o.Flags &^= readthrough.BypassL1
 	return o
@@ -144,11 +147,11 @@ func (x *Index) locate(ctx context.Context, key string, o readthrough.Options, p
 	return failures[0]
 }
 
-// A reading has a generation or an error for each of some tags.
+// A reading is the result of reading the generations of several tags: a generation or an error for each tag name.
 type reading struct {
 	found   map[string]Generation
 	failed  map[string]error
-	created map[string]bool    // by this reading, so Redis had no item under them
+	created map[string]bool    // generations that this read created, so Redis has no item under them
 	stale   inflight.Staleness // its Reason is nil if all generations are within the reader's bound
 }
 
@@ -166,8 +169,8 @@ func (r *reading) locate(key string, names []string) (location string, err error
 	return sum.Locate(key), err
 }
 
-// locateMany returns a location or an error for each key. unwritten means that each location has a generation that
-// this call has created.
+// locateMany returns a location or an error for each key. knownMiss means that each location has a generation that this
+// call has created, so Redis holds none of the items.
 func (x *Index) locateMany(
 	ctx context.Context, keys []string, o readthrough.Options,
 ) (locations []string, failures []error, read reading, knownMiss bool) {
@@ -198,17 +201,21 @@ func (x *Index) generationsOf(ctx context.Context, names []string, o readthrough
 	read := newReading(len(names))
 	if !x.Generations.Query(ctx, o).Stores() {
 		for _, name := range x.readInto(ctx, &read, names, o) {
-			read.found[name] = NewGeneration() // Redis has no item with this tag, and the reader must not change that
+			// This read must not write to Redis. The tag has no items, so any unused generation gives the right miss.
+			read.found[name] = NewGeneration()
 		}
 		return read
 	}
 	o.Flags |= readthrough.Expected
 	first := o
-	first.Flags |= readthrough.AnyType // a key of another type cannot be created, and the second read reports it
+	// If a tag's key has another Redis type, treat it as missing here. Creating it fails, and the read in createInto
+	// reports the error.
+	first.Flags |= readthrough.AnyType
 	if missing := x.readInto(ctx, &read, names, first); len(missing) > 0 {
 		x.createInto(ctx, &read, missing, o)
 	}
-	// L1 may hold other generations from before a disconnect. With ServeStale, a writer would then not read its own write.
+	// Evict differing generations that L1 may hold from before a disconnect. With ServeStale, a writer would otherwise
+	// read under an old generation, and miss its own write.
 	for name, current := range read.found {
 		x.Generations.EvictIf(name, func(held Generation) bool { return held != current })
 	}
@@ -231,11 +238,13 @@ func (x *Index) readInto(ctx context.Context, read *reading, names []string, o r
 	})
 }
 
-// createInto gives tags their first generation, and adds it to a reading. If another node was faster, its generation stays.
+// createInto gives tags their first generation, and adds it to a reading. If another node was faster, its generation
+// stays.
 func (x *Index) createInto(ctx context.Context, read *reading, names []string, o readthrough.Options) {
 	created, err := x.create(ctx, names)
 	if o.Flags&readthrough.Warming != 0 {
-		clear(created) // L1 must hold them when the read returns, so they are read like those of other nodes
+		// A warming read must leave the generations in L1, so read them back below instead of in the background.
+		clear(created)
 	}
 	for name, g := range created {
 		read.found[name] = g
@@ -249,15 +258,18 @@ func (x *Index) createInto(ctx context.Context, read *reading, names []string, o
 		if err != nil {
 			read.failed[name] = x.Node.Unavailable(x.TagKeys.Cache, err)
 		} else {
-			read.found[name] = NewGeneration() // somebody has deleted it again, so this call counts as coming just before that
+			// The new generation was deleted at once. Use a private one, as if this read came just before that
+			// deletion.
+			read.found[name] = NewGeneration()
 		}
 	}
 }
 
-// create stores a new generation for each tag that has none. It returns those that Redis has accepted, and the first error.
+// create stores a new generation for each tag that has none. It returns those that Redis has accepted, and the first
+// error.
 func (x *Index) create(ctx context.Context, names []string) (created map[string]Generation, err error) {
 	if x.Redis == nil {
-		return nil, nil // the loader creates them
+		return nil, nil // without Redis, LoadLocal creates the generations
 	}
 	generations, values := make([]Generation, len(names)), make([]l2.Lease, len(names))
 	for i, name := range names {
@@ -267,7 +279,9 @@ func (x *Index) create(ctx context.Context, names []string) (created map[string]
 	}
 	x.Redis.CreateMany(ctx, values, GenerationTTL)
 	for i, value := range values {
-		if value.Err == nil { // whichever node was first, the next read must not join a fetch from before the generation existed
+		// The generation exists now, whichever node created it. Invalidate the key, so that the next read does not
+		// share an earlier fetch that found nothing.
+		if value.Err == nil {
 			x.Node.Invalidate(value.Key, localcache.Local)
 		}
 		if value.Acquired {

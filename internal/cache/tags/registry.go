@@ -14,11 +14,12 @@ import (
 )
 
 // A tagging is the list of tags that one release of a program gives an item. Another release may use other tags, and so
-// another location, which nobody else could compute. So Redis keeps the taggings of each item in a registry key, from before
-// a location is used until nothing can be stored there any more. Writers read it and delete the other locations.
+// store the item at a location that this release cannot compute. So Redis lists the taggings of each item in a registry
+// key. A tagging is listed before its location is used, and until no value can remain there. Writers read the registry
+// key, and delete the item at the other locations.
 //
-// A load that begins after its tagging was registered is found by every later deletion. If the deletion read the registry
-// earlier, the source had changed before the load began.
+// A load begins after its tagging was registered, so every later deletion finds its location. If a deletion read the
+// registry key earlier, the database had changed before the load began.
 
 // taggingOf returns this release's tagging of an item.
 func (x *Index) taggingOf(key string) (string, error) {
@@ -39,7 +40,7 @@ func (x *Index) taggingsOf(keys []string) (taggings []string, err error) {
 	return taggings, nil
 }
 
-// namesIn is the inverse of taggingOf, with all. It returns nil for any other text.
+// namesIn returns the tag names in a result of taggingOf, including "*". It returns nil for any other text.
 func namesIn(tagging string) (names []string) {
 	for i, part := range strings.Split(tagging, "&") {
 		name, err := url.QueryUnescape(part)
@@ -69,7 +70,8 @@ func (x *Index) Register(ctx context.Context, locations []string, ttls []time.Du
 	return cmp.Or(x.register(ctx, keys, taggings, wanted)...)
 }
 
-// register returns one result per key. It fails only on network errors. A user without the permission for scripts, which Set does not need, can still write.
+// register adds each item's tagging to its registry key, and returns one result per key. It fails only on network
+// errors. So an ACL user that may not run scripts can still call Set, which needs none.
 func (x *Index) register(ctx context.Context, keys, taggings []string, ttls []time.Duration) []error {
 	if len(keys) == 0 {
 		return nil
@@ -81,7 +83,9 @@ func (x *Index) register(ctx context.Context, keys, taggings []string, ttls []ti
 	return x.Redis.AddNotes(ctx, notes)
 }
 
-// deleteElsewhere deletes items under the registered taggings other than their own. It returns one result per reply.
+// deleteElsewhere deletes the copies of items that other releases store under other tags. own has this release's
+// tagging of each item, and registered has each item's registry key as read from Redis. It returns one result per
+// reply.
 func (x *Index) deleteElsewhere(ctx context.Context, keys, own []string, registered []l2.Reply) []error {
 	failures := make([]error, len(registered))
 	var indexes []int
@@ -109,7 +113,8 @@ func (x *Index) deleteElsewhere(ctx context.Context, keys, own []string, registe
 	return failures
 }
 
-// findInRedis returns the Redis key of each item under its tagging. If a tag has no generation, nothing is stored under that key.
+// findInRedis returns the Redis key of each item under its tagging. If a tag has no generation, nothing is stored under
+// that key.
 func (x *Index) findInRedis(ctx context.Context, keys, taggings []string) (found []string, failures []error, generations map[string]Generation) {
 	tags := lists.Map(taggings, namesIn)
 	read := x.readRedis(ctx, distinct(slices.Concat(tags...)))
@@ -121,7 +126,7 @@ func (x *Index) findInRedis(ctx context.Context, keys, taggings []string) (found
 	return found, failures, read.found
 }
 
-// readRedis reads generations from Redis, past L1. A tag without one gets the zero generation.
+// readRedis reads generations from Redis, bypassing L1. A tag without a generation gets the zero Generation.
 func (x *Index) readRedis(ctx context.Context, names []string) reading {
 	read := newReading(len(names))
 	for n, reply := range x.Redis.FetchMany(ctx, lists.Map(names, x.TagKeys.Full)) {

@@ -29,17 +29,18 @@ const (
 	Touch
 )
 
-// writerOptions read the generations as of now, whatever bypass is on.
+// writerOptions are the options for reading the current generations, as Fresh does, even while the cache is bypassed.
 var writerOptions = readthrough.Options{Flags: readthrough.Bounded | readthrough.ForWrite, Staleness: readpolicy.Fresh}
 
-// Write calls do with the current locations of the items and their indexes in keys. It also deletes the items wherever other
-// releases store them. ttls bounds the TTL of each written value.
+// Write calls do with the current locations of the items and their indexes in keys. It also deletes the items wherever
+// other releases store them. ttls bounds the TTL of each written value.
 //
 // do and Write return an error if the whole write is rejected, and otherwise nil or one result per item.
 // Write must not be called without Redis.
 func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []time.Duration,
 	do func(locations []string, indexes []int) ([]error, error)) (failures []error, err error) {
-	defer x.changes.Add(1) // the next outage must not find the items at the throwaway location of the last one
+	// Change the throwaway generation, so that reads in the next outage do not find values from before this write.
+	defer x.changes.Add(1)
 	taggings, err := x.taggingsOf(keys)
 	if err != nil {
 		return nil, err
@@ -93,8 +94,9 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 	return errs.AddPending(failures, len(keys), x.announceGenerations(ctx, generations)), nil
 }
 
-// reloadLater is deleteLater for a write of a value. A value that cannot be loaded again is left alone.
-// If only the caller has left, a loader of GetFunc does not count, because Redis may hold the only copy.
+// reloadLater queues the deletion of an item after a failed write of its value, so that the next read loads it. It
+// returns the write's error. Without a loader, Redis may hold the only copy, so nothing is deleted. If the write failed
+// only because the caller's context ended, a loader of GetFunc does not count as a loader.
 func (x *Index) reloadLater(ctx context.Context, key string, cause error) error {
 	if !x.HasLoader() || !x.Restores && send.Expired(ctx) {
 		return cause
@@ -102,7 +104,8 @@ func (x *Index) reloadLater(ctx context.Context, key string, cause error) error 
 	return x.deleteLater(key, cause)
 }
 
-// deleteLater queues the deletion of an item whose location Redis did not tell, and returns the write's error.
+// deleteLater queues the deletion of an item whose location could not be read from Redis. It returns the error for the
+// writer.
 func (x *Index) deleteLater(key string, cause error) error {
 	if errors.Is(cause, errs.ErrInvalidKey) || errors.Is(cause, errs.ErrClosed) {
 		return cause
@@ -112,11 +115,11 @@ func (x *Index) deleteLater(key string, cause error) error {
 
 // queueDeletion queues the deletion of an item, and evicts it on this node. It reports false if the deletion is lost.
 func (x *Index) queueDeletion(key string) (queued bool) {
-	x.changes.Add(1) // readers may be sharing a throwaway location
+	x.changes.Add(1) // during an outage, readers must stop using the current throwaway location
 	key = strings.Clone(key)
 	queued = x.Redis.QueueLookup(x.itemName(key), func(ctx context.Context) (string, error) {
 		found, generations, err := x.findForDeletion(ctx, key)
-		_ = x.announceGenerations(ctx, generations) // it is queued after a failure
+		_ = x.announceGenerations(ctx, generations) // a failed announcement is queued and repeated
 		return found, err
 	})
 	x.evictGenerations(key)
@@ -133,8 +136,8 @@ func (x *Index) queueTranslated(key string) {
 	x.evictGenerations(key)
 }
 
-// findForDeletion deletes an item's other locations. It returns the Redis key of its own, and the generations in it.
-// It bypasses L1, because the client may be closing.
+// findForDeletion deletes the copies of an item that other releases store. It returns the item's Redis key under this
+// release's tags, and the generations in that key. It bypasses L1, because the client may be closing.
 func (x *Index) findForDeletion(ctx context.Context, key string) (string, map[string]Generation, error) {
 	tagging, err := x.taggingOf(key)
 	if err != nil {
@@ -152,7 +155,8 @@ func (x *Index) findForDeletion(ctx context.Context, key string) (string, map[st
 	return found[0], generations, failures[0]
 }
 
-// evictGenerations invalidates an item's generations on this node, and with them all that was built on the item.
+// evictGenerations invalidates the generations of an item's tags on this node. That also invalidates the derived values
+// that have read the item.
 func (x *Index) evictGenerations(key string) {
 	names, _ := x.namesOf(key) // an invalid key has no item
 	for _, name := range append(slices.Clip(names), all) {
@@ -165,8 +169,8 @@ func (x *Index) itemName(key string) string {
 	return x.Items.Full(l2.ReservedPrefix + "item\x00" + key)
 }
 
-// sendPending delivers the queued deletions of items before they are read or written. It returns nil, or one result per item.
-// Without deliver, it fails for each item that has one.
+// sendPending sends the pending deletions of items before they are read or written. It returns nil, or one result per
+// item. If deliver is false, it sends nothing, and fails each item that has a pending deletion.
 func (x *Index) sendPending(ctx context.Context, keys []string, deliver bool) []error {
 	if x.Redis == nil {
 		return nil
