@@ -39,6 +39,10 @@
 //	nearcache.compute.duration           histogram s              nearcache.cache, (error.type)
 //	nearcache.compute.unkept             counter {computation}    nearcache.cache
 //	nearcache.load.unstored*             counter {load}           nearcache.cache
+//	nearcache.load.abandoned*            counter {call}           nearcache.cache
+//	nearcache.load.stuck*                updowncounter {call}     nearcache.cache
+//	nearcache.load.queue.length*         updowncounter {call}     nearcache.cache
+//	nearcache.load.queue.wait            histogram s              nearcache.cache
 //	nearcache.value.undecodable*         counter {value}          nearcache.cache
 //	nearcache.value.oversized*           counter {value}          nearcache.cache
 //	nearcache.failsafe.served*           counter {request}        nearcache.cache
