@@ -93,10 +93,10 @@ func checkExtraAttempt(h *history, r *read) string {
 			continue
 		}
 		if first := h.leaseHolder(r, l); first != nil {
-			return fmt.Sprintf("its second load has failed, and the load that began at %v still ran", first.began.at)
+			return fmt.Sprintf("its hedged load has failed, and the load that began at %v still ran", first.began.at)
 		}
 		if e := h.youngStall(r); e != nil && e.began.before(r.began) {
-			return "its second load has failed, and Redis could still answer"
+			return "its hedged load has failed, and Redis could still answer"
 		}
 	}
 	return ""

@@ -399,7 +399,7 @@ var nearMisses = []struct {
 		}},
 		failEarly(0, 300*ms),
 	}},
-	{"a wait for the second load after the first", "an extra attempt only adds a chance", cacheReader, mutant{
+	{"a wait for the hedged load after the first", "an extra attempt only adds a chance", cacheReader, mutant{
 		behindSlowLoad(step{do: getMany, keys: hotKeys}, 1200*ms), slowRead(1),
 	}},
 	{"a transaction that a loader is known to ignore", "an extra attempt only adds a chance", cacheReader, mutant{
@@ -796,7 +796,7 @@ var nearMisses = []struct {
 			{after: 10 * ms, do: getItem, deadline: 800 * ms},
 		}},
 		func(h *history, _ []*read) {
-			h.loads = h.loads[1:] // the second load comes first
+			h.loads = h.loads[1:] // the hedged load comes first
 			repeatLoad(h, h.items[item{}].reads[1:])
 		},
 	}},

@@ -15,7 +15,7 @@ type expectedFailure struct {
 }
 
 var expectedFailures = []expectedFailure{{
-	name:       "without Redis, a second load with another value evicts the result of the first",
+	name:       "without Redis, a hedged load with another value evicts the result of the first",
 	guarantees: []string{"one load per key"},
 	signature: func(h *history, _ violation) bool {
 		unexplained := func(p repetition) bool { return !p.overlaps() && !h.hasExtraLoad(p) }

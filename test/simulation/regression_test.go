@@ -500,7 +500,7 @@ var regressions = map[string]scenario{
 			{do: getItem, node: everyNode, cache: 1, key: 1, deadline: 20 * ms},
 		},
 	},
-	"a second load outlives a failure in another transaction": {
+	"a hedged load outlives a failure in another transaction": {
 		options: []string{"LoadMany", "LoadTimeout 2s", "transaction"},
 		steps: []step{
 			{do: hangSource, lasts: 5 * ms},

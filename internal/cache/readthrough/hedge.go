@@ -135,7 +135,7 @@ func (r *read) withHedgeFailure(s *keyRead, ended error) error {
 	if failure == nil || failure == errDeclined { //nolint:errorlint // a loader may wrap it
 		return ended
 	}
-	return fmt.Errorf("%w, and a second load has failed: %w", ended, failure)
+	return fmt.Errorf("%w, and a hedged load has failed: %w", ended, failure)
 }
 
 // keepHedged runs before the readers of a hedged load get its result. It keeps later reads from going back in time:
