@@ -45,7 +45,7 @@ func ExampleNew() {
 		},
 		Gap: func(_ context.Context, gap broadcast.Gap) {
 			if gap.MustFlush() {
-				fmt.Println("messages may be missing: read everything anew")
+				fmt.Println("messages may be missing: reload all data from the database")
 			}
 		},
 	})
