@@ -80,8 +80,8 @@ func main() {
 	switch cell := os.Getenv(cellVariable); {
 	case cell != "":
 		err = serveFleet(ctx, cell)
-	case os.Getenv(writesVariable) != "":
-		err = serveWrites(ctx)
+	case os.Getenv(writesVariable) != "" || os.Getenv(readsVariable) != "":
+		err = serveTurns(ctx)
 	default:
 		err = run(ctx, *only, *rounds, *write)
 	}

@@ -38,11 +38,11 @@ type scenario struct {
 
 var structScenarios = []scenario{
 	{0, 0.001, map[string]float64{asideName: 8}},
-	{time.Millisecond, 0.001, nil},
+	{time.Millisecond, 0.001, map[string]float64{asideName: 4}},
 	{0, 0.01, map[string]float64{asideName: 2.5}},
-	{time.Millisecond, 0.01, nil},
+	{time.Millisecond, 0.01, map[string]float64{asideName: 1.5}},
 	{0, 0.1, map[string]float64{asideName: 1.2, plainName: 1}},
-	{time.Millisecond, 0.1, nil},
+	{time.Millisecond, 0.1, map[string]float64{asideName: 1.3}},
 }
 
 var stringScenarios = []scenario{

@@ -5,7 +5,6 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"slices"
 )
 
 const (
@@ -23,11 +22,10 @@ func writesAgainst(baselines []string, pairs int) (r report, err error) {
 	if err != nil {
 		return r, err
 	}
-	scenarios := slices.DeleteFunc(slices.Clone(structScenarios), func(s scenario) bool { return s.delay > 0 })
 	for _, baseline := range baselines {
-		samples := make([][]float64, len(scenarios))
+		samples := make([][]float64, len(structScenarios))
 		for range pairs {
-			ratios, err := comparePair([2]string{program, baseline}, scenarios)
+			ratios, err := comparePair([2]string{program, baseline}, structScenarios)
 			if err != nil {
 				return r, fmt.Errorf("against %s: %w", baseline, err)
 			}
@@ -35,21 +33,26 @@ func writesAgainst(baselines []string, pairs int) (r report, err error) {
 				samples[i] = append(samples[i], ratio)
 			}
 		}
-		for i, s := range scenarios {
+		for i, s := range structScenarios {
 			mean, standardError := meanOf(samples[i])
 			what := fmt.Sprintf("reads per second against %s, %v", filepath.Base(baseline), s)
 			detail := fmt.Sprintf(" (%+.1f ± %.1f %%)", 100*(mean-1), 100*standardError)
 			r.rows = append(r.rows, atLeast(what, mean, baselineTarget, detail))
 		}
+		reads, err := readsAgainst(program, baseline, pairs)
+		if err != nil {
+			return r, err
+		}
+		r.rows = append(r.rows, reads...)
 	}
 	return r, nil
 }
 
 // comparePair returns the first program's reads per second divided by the second's, for each scenario.
 func comparePair(programs [2]string, scenarios []scenario) (ratios []float64, err error) {
-	var pair [2]*process[float64, float64]
+	var pair [2]*process[writesTurn, float64]
 	for i, program := range programs {
-		if pair[i], err = startProcess[float64, float64](program, writesVariable+"=1"); err != nil {
+		if pair[i], err = startProcess[writesTurn, float64](program, writesVariable+"=1"); err != nil {
 			return nil, err
 		}
 		defer pair[i].stop()
@@ -59,7 +62,7 @@ func comparePair(programs [2]string, scenarios []scenario) (ratios []float64, er
 		for turn := range 1 + turnsPerPair {
 			first := turn % 2
 			for _, i := range [2]int{first, 1 - first} {
-				rate, err := pair[i].round(s.writes)
+				rate, err := pair[i].round(writesTurn{Writes: s.writes, Delay: s.delay})
 				if err != nil {
 					return nil, err
 				}
