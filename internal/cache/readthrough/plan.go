@@ -107,10 +107,16 @@ func (s *Switches) Query(ctx context.Context, o Options) Query {
 // QueryAt is Query with a clock reading from during the user's call. Reading the clock is the largest part of a hit,
 // so the lookups of a tagged read share one reading.
 func (s *Switches) QueryAt(ctx context.Context, o Options, now localcache.Instant) Query {
-	q := Query{Began: now, NotBefore: now.Add(-s.staleness), flags: o.Flags | s.Flags()}
-	if q.flags == 0 && !inflight.AnyCall() {
-		return q
+	if o.Flags|s.Flags() == 0 && !inflight.AnyCall() {
+		return Query{Began: now, NotBefore: now - localcache.Instant(s.staleness)} // now is positive, so this cannot overflow
 	}
+	return s.adjustedQuery(ctx, o, now)
+}
+
+// adjustedQuery applies flags and an enclosing loader's bound. It is a separate function so that a default hit saves no
+// registers for its calls.
+func (s *Switches) adjustedQuery(ctx context.Context, o Options, now localcache.Instant) Query {
+	q := Query{Began: now, NotBefore: now.Add(-s.staleness), flags: o.Flags | s.Flags()}
 	call := inflight.CallOf(ctx)
 	if call != nil {
 		if q.flags |= nested; call.Inputs != nil {
