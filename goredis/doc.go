@@ -87,7 +87,8 @@
 //     Health.Reason says so too.
 //   - On a cluster client of go-redis 9.23 with NewDynamicResolver, the misses of MGet and Exists do not fill L1.
 //   - In a cluster, [NewHook] caches replies for at most a second, and misses Pub/Sub messages and the commands inside
-//     Watch. If several clients share one such hook, their clones and AutoPipeliners get no hits.
+//     Watch.
+//   - If several clients share one hook of [NewHook], their clones and AutoPipeliners get no hits.
 //
 // The manual has the limits that both drop-in clients share:
 // https://github.com/go-nearcache/nearcache/blob/main/docs/design/limits.md#drop-in-clients.
