@@ -107,8 +107,8 @@ func run(ctx context.Context, only string, rounds int, write bool) error {
 		return err
 	}
 	defer server.Close()
-	setup := fmt.Sprintf("%d cores of %s, %s %s/%s, %s, %d rounds",
-		runtime.GOMAXPROCS(0), processor(), runtime.Version(), runtime.GOOS, runtime.GOARCH, server.Version(), rounds)
+	setup := fmt.Sprintf("%d cores of %s, %s %s/%s, %s",
+		runtime.GOMAXPROCS(0), processor(), runtime.Version(), runtime.GOOS, runtime.GOARCH, server.Version())
 	fmt.Printf("%s\n\n", setup)
 
 	missed := 0
@@ -127,7 +127,11 @@ func run(ctx context.Context, only string, rounds int, write bool) error {
 			failed = append(failed, s.name+": "+figure)
 		}
 		if write {
-			if err := r.save(s.name, fmt.Sprintf("Measured on %s in %.0f s: %s.", began.Format(time.DateOnly), took, setup)); err != nil {
+			method := fmt.Sprintf("Measured on %s in %.0f s: %s", began.Format(time.DateOnly), took, setup)
+			if s.name != buildSuite { // its table has the rounds of each row
+				method += fmt.Sprintf(", %d rounds", rounds)
+			}
+			if err := r.save(s.name, method+"."); err != nil {
 				return err
 			}
 		}
