@@ -18,11 +18,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/audit"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/refresh"
 	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/relay"
 	"github.com/go-nearcache/nearcache/internal/settings"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
@@ -237,4 +240,19 @@ func (c *client) SetUntracked(prefixes ...string) error {
 	}
 	c.node.Pushes.Track(tracked)
 	return nil
+}
+
+func init() {
+	extension.NodeOf = func(client any) *node.Node { return clientOf(client.(*Client)).node }
+	extension.OpenForDropIn = func(ctx context.Context, options any) (any, error) { return open(ctx, options.(Options), true) }
+	extension.DropInOf = func(client any) (*rueidisclient.Client, error) {
+		return clientOf(client.(*Client)).ensureDropIn(rueidisSettings{})
+	}
+	extension.Apply = func(option any, o readthrough.Options) readthrough.Options { return option.(ReadOption).apply(o) }
+	extension.RelayClientOf = func(target any) relay.Client {
+		if client, ok := target.(interface{ self() *Client }); ok {
+			return (*relayClient)(clientOf(client.self()))
+		}
+		return nil
+	}
 }
