@@ -2,29 +2,19 @@ package nearcache
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"log/slog"
-	"strings"
-	"sync/atomic"
 	"unsafe"
 
-	"github.com/go-nearcache/nearcache/internal/cache/audit"
-	"github.com/go-nearcache/nearcache/internal/cache/failsafe"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
-	"github.com/go-nearcache/nearcache/internal/cache/refresh"
 	"github.com/go-nearcache/nearcache/internal/cache/tags"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
-	"github.com/go-nearcache/nearcache/internal/redis/servers"
-	"github.com/go-nearcache/nearcache/internal/reqctx"
-	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // A Cache is a typed read-through cache for the items under one prefix. Make it with [New]. All methods may be called from any goroutine.
@@ -200,216 +190,4 @@ func (c *cache) open(client *client, config erasedConfig, role tagRole) error {
 		n.WarnOfPattern(m.feed.itemPrefix, slog.String("cache", config.Name))
 	}
 	return nil
-}
-
-// A member connects a cache's optional features to its pipeline, and passes the node's invalidations to them.
-// It implements node.Member and node.Typed.
-type member struct {
-	*readthrough.Pipeline
-	entry   node.Cache
-	tagged  *tagged // the Tagged whose items these are, or nil
-	feed    feed
-	absence *absence
-
-	prefixWarned atomic.Bool // see noteKey
-	loaderNoted  atomic.Bool // noteMiss need not say that the cache has no loader
-
-	lastGood *failsafe.Store // nil without Config.FailSafe
-	hot      *refresh.Hot    // nil without Config.RefreshInvalidated
-	rereads  atomic.Uint64   // that hot has started
-	refused  atomic.Uint64   // refreshes and rereads that a limit has prevented
-
-	verified, shadowed audit.Counts
-	shadows            bool
-}
-
-// attach creates the features that the config asks for.
-func (m *member) attach(client *client, config erasedConfig, role tagRole) {
-	m.feed.keys, m.feed.node, m.feed.switches = m.Keys, m.Node, &m.Switches
-	m.feed.itemPrefix, m.feed.ofTags = m.Keys.Prefix, role.generations
-	if role.items != nil {
-		m.feed.itemPrefix = strings.TrimSuffix(m.Keys.Prefix, itemsPrefix)
-		m.entry.ItemKey, m.entry.Translate = m.feed.itemKey, role.items.index.Translate
-	}
-	m.Events, m.Registry = &m.feed, role.registry
-	if !role.generations {
-		m.Missed = m.noteMiss
-	}
-	if config.RequestScoped {
-		m.Contexts.ScopeToCalls()
-	}
-	if config.DetachedRefresh {
-		advisor := &refresh.Advisor{Logger: m.Node.Logger, Cache: config.Name}
-		m.Contexts.Detach(advisor.MissedByNested)
-	}
-	if config.SourceLag > 0 {
-		m.entry.LagTTL = config.SourceLag + m.LeaseTTL()
-	}
-	if config.FailSafe.MaxAge > 0 {
-		var keyTracking *failsafe.KeyTracking
-		if m.Node.Servers.Capabilities().RegistersKeys {
-			keyTracking = &failsafe.KeyTracking{Node: m.Node, Prefix: m.Keys.Prefix, Spawn: m.Scope.Go, Explain: m.Reject}
-		}
-		m.lastGood = failsafe.New(m.Node.Local, failsafe.Config{
-			Cache: config.Name, MaxAge: config.FailSafe.MaxAge, RetryAfter: config.FailSafe.RetryAfter, SourceLag: config.SourceLag,
-			KeyTracking: keyTracking, VariableBytes: heapsize.New(config.valueType).Variable(),
-			DeletedSince: func(ctx context.Context, keys []string, since []localcache.Instant) []bool {
-				return m.Node.Pushes.DeletedSince(ctx, m.Keys.Prefix, keys, since)
-			},
-		})
-		m.FailSafe, m.entry.GoneTTL = m.lastGood, config.FailSafe.MaxAge+config.LocalTTL
-	}
-	if config.RefreshAhead > 0 {
-		m.Origins = m.Node.Origins
-	}
-	if config.RefreshAhead > 0 || config.StaleWhileRevalidate > 0 {
-		m.Refresher = &refresh.Ahead{
-			Spawn: m.Scope.Go, Refresh: m.Refresh, Loads: true, Batches: config.LoadMany != nil, Refused: &m.refused,
-			Advisor: refresh.Advisor{Logger: m.Node.Logger, Cache: config.Name}, Detached: config.DetachedRefresh,
-		}
-	} else if role.generations && !m.Node.NoRedis {
-		m.Expiry.RefreshAhead, m.Extends = tags.GenerationRenewal, true
-		if m.Node.Servers.Capabilities().RegistersKeys {
-			m.Expiry.RefreshAhead = tags.RegisteredRenewal
-		}
-		m.Refresher = &refresh.Ahead{Spawn: m.Scope.Go, Refresh: m.Extend, Batches: true, Detached: true, Refused: &m.refused}
-	}
-	if client.verifier != nil {
-		m.Samplers = append(m.Samplers, &audit.Verify{Verifier: client.verifier, Reads: m.Pipeline, Counts: &m.verified})
-	}
-	if m.shadows = config.Shadow.SampleRate > 0; m.shadows {
-		m.Samplers = append(m.Samplers, audit.NewShadow(audit.Options(config.Shadow), m.Pipeline, &m.shadowed))
-	}
-	if config.RefreshInvalidated > 0 {
-		m.hot = &refresh.Hot{
-			Spawn: m.Scope.Go, Read: m.reread, Loads: m.Loads(), Batches: config.LoadMany != nil,
-			PerSecond: config.RefreshInvalidated, Keys: client.hotKeys, Refused: &m.refused,
-			Readers: reqctx.Readers{Keys: &m.Contexts}, Advisor: refresh.Advisor{Logger: m.Node.Logger, Cache: config.Name},
-		}
-		m.Samplers = append(m.Samplers, m.hot)
-	}
-	m.Set(readthrough.Sampled, len(m.Samplers) > 0 || m.Node.OnModified != nil)
-}
-
-// noteKey warns once of a key that already has the cache's prefix.
-func (m *member) noteKey(key string) {
-	m.Node.WarnOfDoubledPrefix(key, m.feed.itemPrefix, slog.String("cache", m.Keys.Cache), &m.prefixWarned)
-}
-
-// noteMiss looks for mistakes in a read that L1 does not answer.
-//
-// A forgotten loader looks like an absent row. A cache without one may also be meant, so that is no warning.
-// The error cannot say it, because programs compare ErrNotFound with ==.
-func (m *member) noteMiss(key string, err error) {
-	m.noteKey(m.Keys.User(key))
-	if m.entry.LoaderInfo.HasLoader() || m.loaderNoted.Load() {
-		return
-	}
-	hasFoundNothing := errors.Is(err, ErrNotFound) && m.Counts.RemoteHits.Load() == 0
-	if hasFoundNothing && m.loaderNoted.CompareAndSwap(false, true) {
-		m.Node.Logger.Info("nearcache: a cache has no loader, so a key that Redis lacks is not found: "+
-			"set Config.Load unless the items come only from writes", slog.String("cache", m.Keys.Cache))
-	}
-}
-
-// noteWrite looks for mistakes in the keys of a write.
-func (m *member) noteWrite(keys ...string) {
-	for _, key := range keys {
-		m.noteKey(key)
-	}
-	if !m.loaderNoted.Load() {
-		m.loaderNoted.Store(true)
-	}
-}
-
-// checkWrite is Pipeline.Check for the key of a write.
-func (m *member) checkWrite(key string) error {
-	m.noteWrite(key)
-	return m.Check(key)
-}
-
-// reread reads hot keys for nobody. The next reader gets any error again.
-func (m *member) reread(ctx context.Context, keys []string, origin reqctx.Origin, loads bool) {
-	if m.Flags()&readthrough.Bypass != 0 {
-		return
-	}
-	if m.tagged != nil {
-		keys = m.tagged.index.Current(ctx, keys)
-	}
-	m.rereads.Add(uint64(len(keys)))
-	m.Reread(ctx, keys, origin, loads)
-}
-
-func (m *member) Invalidate(full string, cause localcache.Cause) {
-	if (m.entry.GoneTTL > 0 || m.entry.LagTTL > 0) && m.deletionNotice(full) {
-		return
-	}
-	key := full[len(m.Keys.Prefix):]
-	if strings.HasPrefix(key, l2.AliveSuffix) {
-		return
-	}
-	hash := m.View.Key(key)
-	if activity := m.Node.Watcher.Activity(); activity != nil && cause != localcache.Local {
-		if info, held := m.View.Peek(hash); held && info.State != localcache.Expired {
-			activity.Evicted(m.Keys.Cache)
-		}
-	}
-	evicted := m.Pipeline.Invalidate(hash, cause)
-	if cause == localcache.Tracking {
-		m.lastGood.Pushed(hash)
-	}
-	if evicted {
-		m.feed.send(EventEvict, key, cause.String(), nil)
-	}
-	switch {
-	case m.hot == nil:
-	case cause != localcache.Local:
-		m.hot.Invalidated(hash)
-	case !m.Node.NoRedis:
-		m.hot.Undone(hash, evicted)
-	}
-}
-
-// deletionNotice handles the key that another node deletes to tell fail-safe of a deleted item or an emptied cache.
-func (m *member) deletionNotice(full string) bool {
-	key, rest, isNotice := strings.Cut(full, l2.NoteSuffix)
-	if isNotice && rest == l2.EveryKey && key == m.Keys.Prefix {
-		m.Node.Servers.RaiseAllMinWatermarks()
-		m.Emptied()
-	} else if isNotice {
-		m.Node.Servers.RaiseMinWatermark(key) // a lagging replica must not give fail-safe the value back
-		m.Overwritten(key)
-	}
-	return isNotice
-}
-
-func (m *member) Overwritten(full string) {
-	if key, ok := strings.CutPrefix(full, m.Keys.Prefix); ok && m.lastGood != nil {
-		m.lastGood.Forget(m.View.Key(key))
-	}
-}
-
-func (m *member) Emptied() {
-	m.Pipeline.Emptied()
-	m.lastGood.Flush()
-}
-
-func (m *member) Flushed(why servers.FlushReason) {
-	if why == servers.FlushAll && m.Node.Servers.Capabilities().RegistersKeys {
-		m.lastGood.Flush() // the tombstones of missed deletions are gone
-	}
-	m.feed.send(EventFlush, "", why.String(), nil)
-}
-
-func (m *member) Shutdown()               { m.feed.close() }
-func (m *member) SetTracked(tracked bool) { m.Set(readthrough.Untracked, !tracked) }
-func (m *member) SetWatched(watched bool) { m.Set(readthrough.Watched, watched) }
-
-func (m *member) Bypass() uint8 { return uint8(m.Flags() & readthrough.Bypass) }
-
-func (m *member) SetBypass(flags uint8) {
-	m.Replace(readthrough.Bypass, readthrough.Flags(flags))
-	if Bypass(flags)&BypassL1 != 0 {
-		m.Node.Inputs.Bypass(m.Keys.Prefix)
-	}
 }
