@@ -14,7 +14,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
 // A Cache is a typed read-through cache for the items under one prefix. Make it with [New]. All methods may be called from any goroutine.
@@ -129,14 +128,16 @@ func (c *cache) open(client *client, config erasedConfig, role tagRole) error {
 	}
 	if config.isJSON && client.options.encodes() {
 		if err := valuecodec.CheckJSON(config.valueType); err != nil {
-			return errs.Config(config.Name, "Codec", "not set", "is required for types that JSON cannot decode: "+err.Error())
+			return errs.Config(config.Name, "Codec", "not set",
+				"is required for types that JSON cannot decode: "+err.Error())
 		}
 	}
 	n := client.node
 	if n.Closed() {
 		return ErrClosed
 	}
-	if config.NegativeTTL > 0 && !config.loads() { // a loader's absence is a marker in the key
+	// A loader's not-found result is a marker in the key. Without a loader, L1 caches keys that Redis does not hold.
+	if config.NegativeTTL > 0 && !config.loads() {
 		n.Servers.KeepMissingKeys()
 	}
 	keys := keycodec.Space{Cache: config.Name, Prefix: config.Prefix}
@@ -146,38 +147,13 @@ func (c *cache) open(client *client, config erasedConfig, role tagRole) error {
 	m := &member{entry: node.Cache{Name: config.Name, Prefix: config.Prefix}, tagged: role.items}
 	m.absence = absenceOf(config.NotFound)
 	m.entry.LoaderInfo.Configured = config.loads() || role.generations
-	m.entry.Member, m.entry.Typed = m, m
+	m.entry.Member = m
+	m.entry.Typed = m
 	err := n.Caches.Register(&m.entry, func() {
 		n.Local.Reserve(emptyCacheBytes)
-		m.Pipeline = readthrough.New(readthrough.Config{
-			Node: n, Scope: n.NewScope(config.Name), Keys: keys, Describe: describeFailure, Errors: m.absence,
-			Values: config.values, Codec: codecOf(config, keys, client.options), Expiry: config.expiry(keys),
-			Load: config.loader, LoadMany: config.safeLoadMany(),
-			LoadTimeout: config.LoadTimeout, SoftTimeout: config.FailSafe.SoftTimeout, SourceLag: config.SourceLag,
-			MaxConcurrentLoads: config.MaxConcurrentLoads, TraceKeys: client.options.TraceKeys,
-			NoMarkers: config.NoMarkers && !n.NoRedis,
-		})
+		m.Pipeline = newPipeline(client, config, keys, m.absence)
 		m.attach(client, config, role)
-		check := m.checkWrite
-		if role.generations || role.items != nil { // a Tagged notes the user's keys itself
-			check = m.Check
-		}
-		read := m.ForUpdate
-		if config.Store != nil {
-			read = func(ctx context.Context, key string) (erased.Value, bool, l2.Reply, error) {
-				return m.ForStore(ctx, key, &c.writes.Contexts)
-			}
-		}
-		*c = cache{reads: m.Pipeline, member: m, writes: &write.Writer{
-			Keys: keys, Codec: m.Codec, Expiry: m.Expiry, Redis: n.Remote, Leases: &n.Remote.Leases, Tombstones: &n.Remote.Tombstones, Node: n,
-			Check: check, Read: read, Watch: m.Watch, Storing: m.Storing, TraceParent: n.Telemetry.TraceParent,
-			Store: config.safeStore(), Remove: config.safeRemove(), Logger: n.Logger,
-			NoRedis: n.NoRedis, Pushes: &n.Pushes, LoaderInfo: &m.entry.LoaderInfo,
-			LeaseTTL: m.LeaseTTL(), RemoteTimeout: client.options.RemoteTimeout,
-		}}
-		if config.RequestScoped {
-			c.writes.Contexts.ScopeToCalls()
-		}
+		*c = cache{reads: m.Pipeline, writes: m.newWriter(client, config, role), member: m}
 	})
 	if err != nil {
 		return err
@@ -190,4 +166,27 @@ func (c *cache) open(client *client, config erasedConfig, role tagRole) error {
 		n.WarnOfPattern(m.feed.itemPrefix, slog.String("cache", config.Name))
 	}
 	return nil
+}
+
+// newPipeline makes the read path of a cache.
+func newPipeline(client *client, config erasedConfig, keys keycodec.Space, notFound *absence) *readthrough.Pipeline {
+	n := client.node
+	return readthrough.New(readthrough.Config{
+		Node:               n,
+		Scope:              n.NewScope(config.Name),
+		Keys:               keys,
+		Describe:           describeFailure,
+		Errors:             notFound,
+		Values:             config.values,
+		Codec:              codecOf(config, keys, client.options),
+		Expiry:             config.expiry(keys),
+		Load:               config.loader,
+		LoadMany:           config.safeLoadMany(),
+		LoadTimeout:        config.LoadTimeout,
+		SoftTimeout:        config.FailSafe.SoftTimeout,
+		SourceLag:          config.SourceLag,
+		MaxConcurrentLoads: config.MaxConcurrentLoads,
+		TraceKeys:          client.options.TraceKeys,
+		NoMarkers:          config.NoMarkers && !n.NoRedis,
+	})
 }

@@ -33,7 +33,11 @@ func panicked(function string, ending *usercode.Ending) error {
 func describeFailure(err error) []slog.Attr {
 	if p, ok := errors.AsType[*PanicError](err); ok {
 		summary := (&usercode.Ending{Value: p.Value}).Summary()
-		return []slog.Attr{slog.String("cause", "panic"), slog.String("error", summary), slog.String("stack", string(p.Stack))}
+		return []slog.Attr{
+			slog.String("cause", "panic"),
+			slog.String("error", summary),
+			slog.String("stack", string(p.Stack)),
+		}
 	}
 	cause := "error"
 	if errors.Is(err, context.DeadlineExceeded) {
@@ -57,14 +61,33 @@ func safeError(err error) error {
 
 // erase is the only part of New that depends on V.
 func erase[V any](c Config[V]) erasedConfig {
-	e := erasedConfig{loader: loaderOf(c.Load), valueType: reflect.TypeFor[V](), values: readthrough.ValueTypeOf(c.Clone)}
+	e := erasedConfig{
+		loader:    loaderOf(c.Load),
+		valueType: reflect.TypeFor[V](),
+		values:    readthrough.ValueTypeOf(c.Clone),
+	}
 	e.Config = Config[erased.Value]{
-		Name: c.Name, Prefix: c.Prefix, Version: c.Version, MaxValueBytes: c.MaxValueBytes, Remove: c.Remove,
-		TTL: c.TTL, LocalTTL: c.LocalTTL, NegativeTTL: c.NegativeTTL, Jitter: c.Jitter,
-		LoadTimeout: c.LoadTimeout, MaxConcurrentLoads: c.MaxConcurrentLoads, RequestScoped: c.RequestScoped,
-		RefreshAhead: c.RefreshAhead, StaleWhileRevalidate: c.StaleWhileRevalidate, DetachedRefresh: c.DetachedRefresh,
-		RefreshInvalidated: c.RefreshInvalidated, SourceLag: c.SourceLag, Shadow: c.Shadow, FailSafe: c.FailSafe,
-		NoMarkers: c.NoMarkers, NotFound: c.NotFound,
+		Name:                 c.Name,
+		Prefix:               c.Prefix,
+		Version:              c.Version,
+		MaxValueBytes:        c.MaxValueBytes,
+		Remove:               c.Remove,
+		TTL:                  c.TTL,
+		LocalTTL:             c.LocalTTL,
+		NegativeTTL:          c.NegativeTTL,
+		Jitter:               c.Jitter,
+		LoadTimeout:          c.LoadTimeout,
+		MaxConcurrentLoads:   c.MaxConcurrentLoads,
+		RequestScoped:        c.RequestScoped,
+		RefreshAhead:         c.RefreshAhead,
+		StaleWhileRevalidate: c.StaleWhileRevalidate,
+		DetachedRefresh:      c.DetachedRefresh,
+		RefreshInvalidated:   c.RefreshInvalidated,
+		SourceLag:            c.SourceLag,
+		Shadow:               c.Shadow,
+		FailSafe:             c.FailSafe,
+		NoMarkers:            c.NoMarkers,
+		NotFound:             c.NotFound,
 	}
 	if load := c.LoadMany; load != nil {
 		e.LoadMany = func(ctx context.Context, keys []string) (map[string]erased.Value, error) {
@@ -140,7 +163,8 @@ func (c erasedConfig) safeStore() func(context.Context, string, erased.Value) er
 	}
 	store, timeout := c.Store, c.LoadTimeout
 	return func(ctx context.Context, key string, value erased.Value) error {
-		return callSource(ctx, "Config.Store", timeout, func(ctx context.Context) error { return store(ctx, key, value) })
+		return callSource(ctx, "Config.Store", timeout,
+			func(ctx context.Context) error { return store(ctx, key, value) })
 	}
 }
 
@@ -154,7 +178,9 @@ func (c erasedConfig) safeRemove() func(context.Context, string) error {
 	}
 }
 
-func callSource(caller context.Context, function string, timeout time.Duration, do func(context.Context) error) (err error) {
+func callSource(
+	caller context.Context, function string, timeout time.Duration, do func(context.Context) error,
+) (err error) {
 	ctx, cancel := background.WithTimeout(caller, timeout)
 	defer cancel()
 	if ending := usercode.Run(func() { err = safeError(do(ctx)) }); ending != nil {

@@ -123,24 +123,37 @@ func open(ctx context.Context, options Options, dropIn bool) (*Client, error) {
 func nodeConfig(o Options) node.Config {
 	return node.Config{
 		Settings: settings.Settings{
-			Prefixes: o.Prefixes, MaxStaleness: o.MaxStaleness, RemoteTimeout: o.RemoteTimeout,
-			Heartbeat: o.heartbeat(), Logger: o.Logger,
+			Prefixes:      o.Prefixes,
+			MaxStaleness:  o.MaxStaleness,
+			RemoteTimeout: o.RemoteTimeout,
+			Heartbeat:     o.heartbeat(),
+			Logger:        o.Logger,
 		},
 		Servers: servers.Config{
-			Redis: o.Redis, Canary: o.Canary, FollowReplicas: o.FollowReplicas,
-			Degrade: o.Tracking == Degrade, Freeze: o.OnDisconnect == ServeStale,
-			TrackKeys: o.Tracking == RequireKeyTracking,
+			Redis:          o.Redis,
+			Canary:         o.Canary,
+			FollowReplicas: o.FollowReplicas,
+			Degrade:        o.Tracking == Degrade,
+			Freeze:         o.OnDisconnect == ServeStale,
+			TrackKeys:      o.Tracking == RequireKeyTracking,
 		},
 		Telemetry: telemetry.Options{
-			Name: o.Name, Namespace: strconv.Itoa(o.Redis.SelectDB),
-			TracerProvider: o.TracerProvider, MeterProvider: o.MeterProvider, Propagator: o.Propagator,
+			Name:           o.Name,
+			Namespace:      strconv.Itoa(o.Redis.SelectDB),
+			TracerProvider: o.TracerProvider,
+			MeterProvider:  o.MeterProvider,
+			Propagator:     o.Propagator,
 		},
-		MaxBytes: o.MaxBytes,
-		Rules:    readpolicy.Rules{OnDisconnect: readpolicy.Policy(o.OnDisconnect), StaleLimit: o.StaleLimit},
-		Bus:      o.Bus, BusTopic: BusTopic, NoRedis: o.withoutRedis(), RequireBus: o.Tracking == RequireBus,
-		StartWithoutRedis: o.StartWithoutRedis, DegradedTTL: o.DegradedTTL,
-		WrongType: func(key, kind string) error { return &WrongTypeError{Key: key, Type: kind} },
-		Panicked:  panicked,
+		MaxBytes:          o.MaxBytes,
+		Rules:             readpolicy.Rules{OnDisconnect: readpolicy.Policy(o.OnDisconnect), StaleLimit: o.StaleLimit},
+		Bus:               o.Bus,
+		BusTopic:          BusTopic,
+		NoRedis:           o.withoutRedis(),
+		RequireBus:        o.Tracking == RequireBus,
+		StartWithoutRedis: o.StartWithoutRedis,
+		DegradedTTL:       o.DegradedTTL,
+		WrongType:         func(key, kind string) error { return &WrongTypeError{Key: key, Type: kind} },
+		Panicked:          panicked,
 	}
 }
 
@@ -223,20 +236,26 @@ func (c *client) SetUntracked(prefixes ...string) error {
 	case c.options.withoutRedis():
 		return fmt.Errorf("nearcache: SetUntracked: %w", ErrNoRedis)
 	case c.options.Tracking == RequireBus:
-		return errs.Option("Tracking", RequireBus, "conflicts with SetUntracked: the bus announces all keys, so use Client.SetBypass to go past L1")
+		return errs.Option("Tracking", RequireBus,
+			"conflicts with SetUntracked: the bus announces all keys, so use Client.SetBypass to go past L1")
 	case c.options.readsReplicas():
-		return errs.Option("Redis.ReadNodeSelector", "set", "conflicts with SetUntracked: tracking connections to replicas cover all prefixes")
+		return errs.Option("Redis.ReadNodeSelector", "set",
+			"conflicts with SetUntracked: tracking connections to replicas cover all prefixes")
 	case len(prefixes) > 0 && c.options.Prefixes[0] == "":
-		return errs.Option("Prefixes", "AllKeys", "has no part that SetUntracked can leave out: list the prefixes, or use Client.SetBypass to go past L1")
+		return errs.Option("Prefixes", "AllKeys",
+			"has no part that SetUntracked can leave out: list the prefixes, or use Client.SetBypass to go past L1")
 	}
 	for _, prefix := range prefixes {
 		if !slices.Contains(c.options.Prefixes, prefix) {
-			return fmt.Errorf("nearcache: SetUntracked: %q is none of Options.Prefixes %q: Redis tracks whole prefixes: to leave out a part, give the other parts their own prefixes", prefix, c.options.Prefixes)
+			return fmt.Errorf("nearcache: SetUntracked: %q is none of Options.Prefixes %q: "+
+				"Redis tracks whole prefixes: to leave out a part, give the other parts their own prefixes",
+				prefix, c.options.Prefixes)
 		}
 	}
 	tracked := lists.Filter(c.options.Prefixes, func(prefix string) bool { return !slices.Contains(prefixes, prefix) })
 	if len(tracked) == 0 {
-		return fmt.Errorf("nearcache: SetUntracked: %q are all of Options.Prefixes: leave one, or use Client.SetBypass to go past L1", prefixes)
+		return fmt.Errorf("nearcache: SetUntracked: %q are all of Options.Prefixes: "+
+			"leave one, or use Client.SetBypass to go past L1", prefixes)
 	}
 	c.node.Pushes.Track(tracked)
 	return nil
@@ -244,11 +263,15 @@ func (c *client) SetUntracked(prefixes ...string) error {
 
 func init() {
 	extension.NodeOf = func(client any) *node.Node { return clientOf(client.(*Client)).node }
-	extension.OpenForDropIn = func(ctx context.Context, options any) (any, error) { return open(ctx, options.(Options), true) }
+	extension.OpenForDropIn = func(ctx context.Context, options any) (any, error) {
+		return open(ctx, options.(Options), true)
+	}
 	extension.DropInOf = func(client any) (*rueidisclient.Client, error) {
 		return clientOf(client.(*Client)).ensureDropIn(rueidisSettings{})
 	}
-	extension.Apply = func(option any, o readthrough.Options) readthrough.Options { return option.(ReadOption).apply(o) }
+	extension.Apply = func(option any, o readthrough.Options) readthrough.Options {
+		return option.(ReadOption).apply(o)
+	}
 	extension.RelayClientOf = func(target any) relay.Client {
 		if client, ok := target.(interface{ self() *Client }); ok {
 			return (*relayClient)(clientOf(client.self()))

@@ -71,7 +71,11 @@ type Sized = heapsize.Sized
 
 func codecOf(c erasedConfig, keys keycodec.Space, options Options) *valuecodec.Codec {
 	return &valuecodec.Codec{
-		Keys: keys, Type: c.valueType, Version: c.Version, MaxBytes: c.MaxValueBytes, Logger: options.Logger,
+		Keys:       keys,
+		Type:       c.valueType,
+		Version:    c.Version,
+		MaxBytes:   c.MaxValueBytes,
+		Logger:     options.Logger,
 		Marshal:    safeConvert("Encode", c.Codec.Encode),
 		Unmarshal:  c.decoder(),
 		IsJSON:     c.isJSON,

@@ -302,7 +302,9 @@ type Shadow struct {
 //	Codec: nearcache.Bytes(),
 //
 // The getter's error is returned unchanged. If the getter has its own error for a missing item, set Config.NotFound.
-func LoadFromGetter[Sink any](get func(ctx context.Context, key string, destination Sink) error, sink func(*[]byte) Sink) func(context.Context, string) ([]byte, error) {
+func LoadFromGetter[Sink any](
+	get func(ctx context.Context, key string, destination Sink) error, sink func(*[]byte) Sink,
+) func(context.Context, string) ([]byte, error) {
 	return func(ctx context.Context, key string) ([]byte, error) {
 		var value []byte
 		if err := get(ctx, key, sink(&value)); err != nil {
@@ -341,35 +343,53 @@ func (c erasedConfig) withDefaults() erasedConfig {
 func validateConfig(c erasedConfig, client Options) error {
 	loads, without, stale := c.loads(), client.withoutRedis(), c.StaleWhileRevalidate
 	busOnly := without && !client.Testing.ImitateRedis
-	return firstBroken(func(field string, value any, text string) error { return errs.Config(c.Name, field, value, text) }, []rule{
+	wrong := func(field string, value any, text string) error { return errs.Config(c.Name, field, value, text) }
+	return firstBroken(wrong, []rule{
 		{c.Name == "", "Name", `""`, "is required: it names the cache in errors and telemetry"},
 		{c.Prefix == "", "Prefix", `""`, "is required: without one the cache would own every key of the server"},
-		{strings.Contains(c.Prefix, keycodec.Reserved), "Prefix", fmt.Sprintf("%q", c.Prefix), fmt.Sprintf("must not contain %q, which marks the library's own keys", keycodec.Reserved)},
-		{len(client.Prefixes) > 0 && !lists.UnderOneOf(c.Prefix, client.Prefixes), "Prefix", fmt.Sprintf("%q", c.Prefix), fmt.Sprintf("must begin with one of Options.Prefixes %q: Redis would send no invalidations for it", client.Prefixes)},
-		{!loads && without, "Load", "nil", "is required without Redis, unless LoadMany is set: nothing else has values"},
+		{strings.Contains(c.Prefix, keycodec.Reserved), "Prefix", fmt.Sprintf("%q", c.Prefix),
+			fmt.Sprintf("must not contain %q, which marks the library's own keys", keycodec.Reserved)},
+		{len(client.Prefixes) > 0 && !lists.UnderOneOf(c.Prefix, client.Prefixes),
+			"Prefix", fmt.Sprintf("%q", c.Prefix),
+			fmt.Sprintf("must begin with one of Options.Prefixes %q: "+
+				"Redis would send no invalidations for it", client.Prefixes)},
+		{!loads && without, "Load", "nil",
+			"is required without Redis, unless LoadMany is set: nothing else has values"},
 		{c.NotFound != nil && !identifiesAbsence(c.NotFound), "NotFound", fmt.Sprintf("a %T", c.NotFound),
 			"must be an error that errors.Is can match and that means only an absent item, such as sql.ErrNoRows"},
 		within("TTL", c.TTL, time.Millisecond, expiry.MaxTTL),
 		within("LocalTTL", c.LocalTTL, time.Millisecond, expiry.MaxTTL),
 		within("NegativeTTL", c.NegativeTTL, 0, expiry.MaxTTL),
-		{c.NegativeTTL != 0 && c.NegativeTTL < time.Millisecond, "NegativeTTL", c.NegativeTTL, "must be 0 or at least 1ms"},
+		{c.NegativeTTL != 0 && c.NegativeTTL < time.Millisecond, "NegativeTTL", c.NegativeTTL,
+			"must be 0 or at least 1ms"},
 		within("LoadTimeout", c.LoadTimeout, time.Millisecond, expiry.MaxTTL),
-		{!(c.RefreshAhead >= 0 && c.RefreshAhead < 1), "RefreshAhead", c.RefreshAhead, "must be at least 0 and less than 1: it is a share of TTL"},
-		{c.RefreshAhead > 0 && busOnly, "RefreshAhead", c.RefreshAhead, "needs Redis, which Options.Bus replaces: it elects the node that loads"},
-		{stale != 0 && c.RefreshAhead > 0, "StaleWhileRevalidate", stale, "conflicts with RefreshAhead, which refreshes before the expiry instead of after it: leave one of the two out"},
-		{stale != 0 && busOnly, "StaleWhileRevalidate", stale, "needs Redis, which Options.Bus replaces: it elects the node that loads"},
+		{!(c.RefreshAhead >= 0 && c.RefreshAhead < 1), "RefreshAhead", c.RefreshAhead,
+			"must be at least 0 and less than 1: it is a share of TTL"},
+		{c.RefreshAhead > 0 && busOnly, "RefreshAhead", c.RefreshAhead,
+			"needs Redis, which Options.Bus replaces: it elects the node that loads"},
+		{stale != 0 && c.RefreshAhead > 0, "StaleWhileRevalidate", stale,
+			"conflicts with RefreshAhead, which refreshes before the expiry instead of after it: " +
+				"leave one of the two out"},
+		{stale != 0 && busOnly, "StaleWhileRevalidate", stale,
+			"needs Redis, which Options.Bus replaces: it elects the node that loads"},
 		within("StaleWhileRevalidate", stale, time.Millisecond, expiry.MaxTTL).unless(stale == 0),
-		{c.RefreshInvalidated < 0 || c.RefreshInvalidated > 10_000, "RefreshInvalidated", c.RefreshInvalidated, "must be from 0 to 10,000 a second"},
+		{c.RefreshInvalidated < 0 || c.RefreshInvalidated > 10_000, "RefreshInvalidated", c.RefreshInvalidated,
+			"must be from 0 to 10,000 a second"},
 		{c.DetachedRefresh && c.RequestScoped, "DetachedRefresh", true,
 			"conflicts with RequestScoped, which keeps every load inside a request: leave one of the two out"},
 		{c.MaxConcurrentLoads < 0, "MaxConcurrentLoads", c.MaxConcurrentLoads, "must be positive, or 0 for no limit"},
-		{c.MaxValueBytes < 0 || c.MaxValueBytes > valuecodec.MaxBytes, "MaxValueBytes", c.MaxValueBytes, "must be from 0 to 512 MB"},
-		{!(c.Jitter >= 0 && c.Jitter < 1), "Jitter", c.Jitter, "must be at least 0 and less than 1: it is a share of TTL"},
-		{c.SourceLag != 0 && !loads, "SourceLag", c.SourceLag, "needs Config.Load or LoadMany, which are nil: nothing else reads the source"},
+		{c.MaxValueBytes < 0 || c.MaxValueBytes > valuecodec.MaxBytes, "MaxValueBytes", c.MaxValueBytes,
+			"must be from 0 to 512 MB"},
+		{!(c.Jitter >= 0 && c.Jitter < 1), "Jitter", c.Jitter,
+			"must be at least 0 and less than 1: it is a share of TTL"},
+		{c.SourceLag != 0 && !loads, "SourceLag", c.SourceLag,
+			"needs Config.Load or LoadMany, which are nil: nothing else reads the source"},
 		{c.SourceLag != 0 && client.Tracking == RequireKeyTracking, "SourceLag", c.SourceLag, needsBroadcast},
 		within("SourceLag", c.SourceLag, time.Millisecond, 10*time.Minute).unless(c.SourceLag == 0),
-		{len(c.Version) > valuecodec.MaxVersionLength, "Version", fmt.Sprintf("%q", c.Version), fmt.Sprintf("must have at most %d bytes", valuecodec.MaxVersionLength)},
-		{c.Codec.Encode == nil || c.Codec.Decode == nil, "Codec", "incomplete", "must have both Encode and Decode, or neither"},
+		{len(c.Version) > valuecodec.MaxVersionLength, "Version", fmt.Sprintf("%q", c.Version),
+			fmt.Sprintf("must have at most %d bytes", valuecodec.MaxVersionLength)},
+		{c.Codec.Encode == nil || c.Codec.Decode == nil, "Codec", "incomplete",
+			"must have both Encode and Decode, or neither"},
 	}, c.markerRules(), c.Shadow.rules(loads), c.FailSafe.rules(client, c.LoadTimeout))
 }
 
@@ -379,23 +399,32 @@ func (c erasedConfig) markerRules() []rule {
 		{c.NoMarkers && c.Version != "", "Version", fmt.Sprintf("%q", c.Version),
 			"conflicts with NoMarkers: it puts a header before each value, so set it after the rollout"},
 		{c.NoMarkers && c.Store != nil, "Store", "set",
-			"conflicts with NoMarkers: it holds a marker in the key while it runs, so write the source yourself, and then call Delete"},
+			"conflicts with NoMarkers: " +
+				"it holds a marker in the key while it runs, so write the source yourself, and then call Delete"},
 		{c.NoMarkers && c.SourceLag != 0, "SourceLag", c.SourceLag,
-			"conflicts with NoMarkers: it dates a load by its lease, so load from the primary until the rollout has ended"},
+			"conflicts with NoMarkers: " +
+				"it dates a load by its lease, so load from the primary until the rollout has ended"},
 		{c.NoMarkers && c.RefreshAhead > 0, "RefreshAhead", c.RefreshAhead, refreshNeedsMarkers},
-		{c.NoMarkers && c.StaleWhileRevalidate != 0, "StaleWhileRevalidate", c.StaleWhileRevalidate, refreshNeedsMarkers},
+		{c.NoMarkers && c.StaleWhileRevalidate != 0, "StaleWhileRevalidate", c.StaleWhileRevalidate,
+			refreshNeedsMarkers},
 	}
 }
 
-const refreshNeedsMarkers = "conflicts with NoMarkers: a slow refresh puts a lease into the key, so set it after the rollout"
+const refreshNeedsMarkers = "conflicts with NoMarkers: a slow refresh puts a lease into the key, " +
+	"so set it after the rollout"
 
 func (s FailSafe) rules(client Options, loadTimeout time.Duration) []rule {
 	off := s.MaxAge == 0
 	return []rule{
-		{off && s.SoftTimeout != 0, "FailSafe.SoftTimeout", s.SoftTimeout, "needs FailSafe.MaxAge, which is 0: there would be nothing to return instead"},
-		{off && s.RetryAfter != 0, "FailSafe.RetryAfter", s.RetryAfter, "needs FailSafe.MaxAge, which is 0: there would be nothing to return instead"},
-		{!off && client.OnDisconnect == FailReads, "FailSafe.MaxAge", s.MaxAge, "conflicts with FailReads in Options.OnDisconnect: one prefers an old value to an error, the other an error"},
-		{s.SoftTimeout >= loadTimeout, "FailSafe.SoftTimeout", s.SoftTimeout, fmt.Sprintf("must be less than Config.LoadTimeout, which is %v", loadTimeout)},
+		{off && s.SoftTimeout != 0, "FailSafe.SoftTimeout", s.SoftTimeout,
+			"needs FailSafe.MaxAge, which is 0: there would be nothing to return instead"},
+		{off && s.RetryAfter != 0, "FailSafe.RetryAfter", s.RetryAfter,
+			"needs FailSafe.MaxAge, which is 0: there would be nothing to return instead"},
+		{!off && client.OnDisconnect == FailReads, "FailSafe.MaxAge", s.MaxAge,
+			"conflicts with FailReads in Options.OnDisconnect: " +
+				"one prefers an old value to an error, the other an error"},
+		{s.SoftTimeout >= loadTimeout, "FailSafe.SoftTimeout", s.SoftTimeout,
+			fmt.Sprintf("must be less than Config.LoadTimeout, which is %v", loadTimeout)},
 		within("FailSafe.MaxAge", s.MaxAge, time.Millisecond, expiry.MaxTTL).unless(off),
 		within("FailSafe.SoftTimeout", s.SoftTimeout, 0, expiry.MaxTTL),
 		within("FailSafe.RetryAfter", s.RetryAfter, 0, expiry.MaxTTL),
@@ -405,9 +434,12 @@ func (s FailSafe) rules(client Options, loadTimeout time.Duration) []rule {
 func (s Shadow) rules(loads bool) []rule {
 	return []rule{
 		{!(s.SampleRate >= 0 && s.SampleRate <= 1), "Shadow.SampleRate", s.SampleRate, "must be from 0 to 1"},
-		{s.SampleRate == 0 && (s.MaxPerSecond != 0 || s.LogKeys), "Shadow.SampleRate", "0", "must be positive if MaxPerSecond or LogKeys is set"},
-		{s.SampleRate > 0 && !loads, "Shadow.SampleRate", s.SampleRate, "needs Config.Load or LoadMany, which are nil: there is nothing to compare with"},
-		{s.SampleRate > 0 && (s.MaxPerSecond < 1 || s.MaxPerSecond > 1000), "Shadow.MaxPerSecond", s.MaxPerSecond, "must be from 1 to 1000"},
+		{s.SampleRate == 0 && (s.MaxPerSecond != 0 || s.LogKeys), "Shadow.SampleRate", "0",
+			"must be positive if MaxPerSecond or LogKeys is set"},
+		{s.SampleRate > 0 && !loads, "Shadow.SampleRate", s.SampleRate,
+			"needs Config.Load or LoadMany, which are nil: there is nothing to compare with"},
+		{s.SampleRate > 0 && (s.MaxPerSecond < 1 || s.MaxPerSecond > 1000), "Shadow.MaxPerSecond", s.MaxPerSecond,
+			"must be from 1 to 1000"},
 	}
 }
 
@@ -415,7 +447,12 @@ func (c erasedConfig) loads() bool { return c.loader != nil || c.LoadMany != nil
 
 func (c erasedConfig) expiry(keys keycodec.Space) *expiry.Policy {
 	return &expiry.Policy{
-		TTL: c.TTL, LocalTTL: c.LocalTTL, NegativeTTL: c.NegativeTTL, StaleWhileRevalidate: c.StaleWhileRevalidate,
-		Jitter: c.Jitter, RefreshAhead: c.RefreshAhead, Entry: safeEntry(keys, c.Entry),
+		TTL:                  c.TTL,
+		LocalTTL:             c.LocalTTL,
+		NegativeTTL:          c.NegativeTTL,
+		StaleWhileRevalidate: c.StaleWhileRevalidate,
+		Jitter:               c.Jitter,
+		RefreshAhead:         c.RefreshAhead,
+		Entry:                safeEntry(keys, c.Entry),
 	}
 }

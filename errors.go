@@ -69,7 +69,9 @@ type WrongTypeError struct {
 }
 
 func (e *WrongTypeError) Error() string {
-	return fmt.Sprintf("nearcache: the key %q holds a %s, not a string: read it with a drop-in client (NewRueidis or goredis.Attach), or give the cache or mirror a prefix of its own", e.Key, e.Type)
+	return fmt.Sprintf("nearcache: the key %q holds a %s, not a string: "+
+		"read it with a drop-in client (NewRueidis or goredis.Attach), or give the cache or mirror a prefix of its own",
+		e.Key, e.Type)
 }
 
 // A PanicError is what the readers of a key get when its loader panicked or exited its goroutine. The process continues.

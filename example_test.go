@@ -187,12 +187,14 @@ func ExampleCache_GetMany() {
 	found, err := users.GetMany(ctx, []string{"42", "7", "nobody"})
 	fmt.Println(found)
 	if failed, ok := errors.AsType[*nearcache.KeyError](err); ok {
-		fmt.Println(failed.Key, "failed:", strings.ReplaceAll(failed.Err.Error(), prefix, ""))
+		if wrong, ok := errors.AsType[*nearcache.WrongTypeError](failed.Err); ok {
+			fmt.Println(failed.Key, "failed: its key holds a", wrong.Type)
+		}
 	}
 
 	// Output:
 	// map[42:Ada]
-	// 7 failed: nearcache: the key "7" holds a list, not a string: read it with a drop-in client (NewRueidis or goredis.Attach), or give the cache or mirror a prefix of its own
+	// 7 failed: its key holds a list
 }
 
 // With NegativeTTL, the cache remembers that an item does not exist. A write of the key ends that.

@@ -43,7 +43,13 @@ func (c *Client) Health() Health { return c.core.Health() }
 
 func (c *client) Health() Health {
 	links := linkStats(c.node)
-	health := Health{Ready: true, Link: worst(links), Links: links, Undelivered: UndeliveredStats(c.node.Remote.Waiting()), Refusals: refusals(c.node.Servers.Refusals())}
+	health := Health{
+		Ready:       true,
+		Link:        worst(links),
+		Links:       links,
+		Undelivered: UndeliveredStats(c.node.Remote.Waiting()),
+		Refusals:    refusals(c.node.Servers.Refusals()),
+	}
 	for _, s := range c.node.Servers.All() {
 		health.Mode = max(health.Mode, Mode(s.ShownMode()))
 		ready, since, reason := c.healthOf(s)
@@ -67,8 +73,8 @@ func (c *client) Health() Health {
 	}
 	health.Source = SourceStats(c.node.Relays.Stats())
 	mirrors := c.node.Mirrors.Health()
-	health.Reason = cmp.Or(health.Reason, mirrors.Failure, health.Source.reason(), mirrors.Warning, c.node.Peers.Mixed())
-	health.Reason = cmp.Or(health.Reason, c.unknownVersion())
+	health.Reason = cmp.Or(health.Reason, mirrors.Failure, health.Source.reason(), mirrors.Warning)
+	health.Reason = cmp.Or(health.Reason, c.node.Peers.Mixed(), c.unknownVersion())
 	if loss := c.node.Remote.Undelivered.LossReport(); loss != "" { // the outage that causes a loss must not hide it
 		health.Reason = strings.TrimPrefix(health.Reason+"; "+loss, "; ")
 	}
@@ -128,7 +134,8 @@ func (c *client) serves(mirrors node.MirrorHealth) bool {
 	if s := c.node.Servers.Uncovered(); s != nil {
 		all = append(slices.Clone(all), s)
 	}
-	loaded := len(caches) > 0 && !slices.ContainsFunc(caches, func(entry *node.Cache) bool { return !entry.LoaderInfo.HasLoader() })
+	lacksLoader := func(entry *node.Cache) bool { return !entry.LoaderInfo.HasLoader() }
+	loaded := len(caches) > 0 && !slices.ContainsFunc(caches, lacksLoader)
 	return !slices.ContainsFunc(all, func(s *servers.Server) bool {
 		failing := c.options.OnDisconnect == FailReads && !s.Degraded() && !s.Shard.Live() && !s.Tracking.Switching()
 		return failing || !loaded && !s.AnswersReads()

@@ -97,14 +97,23 @@ func (c *cache) explain(ctx context.Context, key string) Explanation {
 
 func (m *member) explain(ctx context.Context, key string) Explanation {
 	hash, s := m.View.Key(key), m.Node.Servers.Of(m.Keys.Prefix, key)
-	e := Explanation{Key: m.Keys.Full(key), Link: linkStatsOf(m.Node, s), LastRejection: (*Rejection)(m.Rejections.Of(hash))}
+	e := Explanation{
+		Key:           m.Keys.Full(key),
+		Link:          linkStatsOf(m.Node, s),
+		LastRejection: (*Rejection)(m.Rejections.Of(hash)),
+	}
 	e.LastStale = (*StaleAnswer)(m.StaleAnswers.Of(hash))
 	e.Bypass, e.Untracked = Bypass(m.Bypass()), m.Flags()&readthrough.Untracked != 0
 	if found, info, ok := m.View.PeekValue(hash); ok {
 		notBefore := m.Query(context.Background(), readthrough.Options{}).NotBefore
 		fresh, bypassed := found.Unstored || s.Degraded() || s.Shard.AsOf() >= notBefore, notBefore == localcache.Never
 		usable := !bypassed && info.State == localcache.Servable && !found.Outdated(max(notBefore, s.LastFence()))
-		e.Local = LocalExplanation{Present: true, Servable: fresh && usable, Late: found.Unstored && !found.Missing, Info: info}
+		e.Local = LocalExplanation{
+			Present:  true,
+			Servable: fresh && usable,
+			Late:     found.Unstored && !found.Missing,
+			Info:     info,
+		}
 		servesStale := m.Node.Rules.OnDisconnect == readpolicy.ServeStale && !s.Shard.Live() &&
 			e.Link.Staleness <= m.Node.Rules.StaleLimit
 		e.Local.Stale = servesStale && !fresh && usable
@@ -117,7 +126,13 @@ func (m *member) explain(ctx context.Context, key string) Explanation {
 	}
 	reply := m.Node.Remote.Fetch(ctx, e.Key)
 	e.Refusals = refusals(s.Send.Refusals.Active())
-	e.Remote = RemoteExplanation{Present: reply.State == l2.Held, Negative: reply.State == l2.Negative, Leased: reply.State == l2.Leased, TTL: reply.TTL, Err: reply.Err}
+	e.Remote = RemoteExplanation{
+		Present:  reply.State == l2.Held,
+		Negative: reply.State == l2.Negative,
+		Leased:   reply.State == l2.Leased,
+		TTL:      reply.TTL,
+		Err:      reply.Err,
+	}
 	if e.Remote.Present {
 		e.Remote.Bytes = len(reply.Data)
 	}
@@ -164,7 +179,8 @@ func (e Explanation) String() string {
 		fmt.Fprintf(&b, "; tagged %q", e.Tags)
 	}
 	if e.LastInvalidation != nil {
-		fmt.Fprintf(&b, "; last evicted %v ago (%v)", rounded(time.Since(e.LastInvalidation.At)), e.LastInvalidation.Cause)
+		fmt.Fprintf(&b, "; last evicted %v ago (%v)",
+			rounded(time.Since(e.LastInvalidation.At)), e.LastInvalidation.Cause)
 	}
 	if e.LastRejection != nil {
 		fmt.Fprintf(&b, "; last not kept %v ago (%s)", rounded(time.Since(e.LastRejection.At)), e.LastRejection.Reason)
@@ -250,13 +266,27 @@ func (e compared) MarshalJSON() ([]byte, error) {
 		Bypass           string          `json:"bypassed,omitempty"` // "bypass" would not decode into Explanation
 		Untracked        bool            `json:"untracked,omitempty"`
 		Comparison       audit.Verdict   `json:"comparison,omitempty"`
-	}{Key: keycodec.Text(e.Key), Tags: keycodec.Texts(e.Tags), Tier: e.Tier(), Link: e.Link, Refusals: e.Refusals, Remote: remote{Holds: "nothing", Bytes: e.Remote.Bytes, TTL: e.Remote.TTL}}
+	}{
+		Key:      keycodec.Text(e.Key),
+		Tags:     keycodec.Texts(e.Tags),
+		Tier:     e.Tier(),
+		Link:     e.Link,
+		Refusals: e.Refusals,
+		Remote:   remote{Holds: "nothing", Bytes: e.Remote.Bytes, TTL: e.Remote.TTL},
+	}
 	if e.Local.Present {
 		left := time.Duration(-1)
 		if e.Local.Deadline != localcache.Never {
 			left = max(e.Local.Deadline.Sub(localcache.Now()), 0)
 		}
-		out.Local = &local{Servable: e.Local.Servable, State: e.Local.State.String(), Age: e.Local.Age, TTL: left, Epoch: e.Local.Epoch, Bytes: e.Local.Cost}
+		out.Local = &local{
+			Servable: e.Local.Servable,
+			State:    e.Local.State.String(),
+			Age:      e.Local.Age,
+			TTL:      left,
+			Epoch:    e.Local.Epoch,
+			Bytes:    e.Local.Cost,
+		}
 		out.Local.Stale = e.Local.Stale
 	}
 	switch {
@@ -386,7 +416,8 @@ func (c *client) explainItem(w http.ResponseWriter, r *http.Request, query url.V
 	name := query.Get("cache")
 	problem := fmt.Sprintf("no typed cache is named %q: mirrors and drop-in clients cannot be explained", name)
 	if slices.ContainsFunc(c.node.Caches.Derived(), func(d node.Derived) bool { return d.Name == name }) {
-		problem = fmt.Sprintf("the cache %q holds derived values, whose keys are Go values: call its Explain method", name)
+		problem = fmt.Sprintf("the cache %q holds derived values, whose keys are Go values: call its Explain method",
+			name)
 	}
 	http.Error(w, problem, http.StatusNotFound)
 }
@@ -413,12 +444,15 @@ func (c *client) watch(w http.ResponseWriter, r *http.Request, query url.Values)
 	const maxTop, maxPeriod = 1000, 30 * time.Second
 	top, err := strconv.Atoi(query.Get("top"))
 	if err != nil || top < 1 || top > maxTop {
-		http.Error(w, fmt.Sprintf("top is %q: it must be a number of keys from 1 to %d", query.Get("top"), maxTop), http.StatusBadRequest)
+		problem := fmt.Sprintf("top is %q: it must be a number of keys from 1 to %d", query.Get("top"), maxTop)
+		http.Error(w, problem, http.StatusBadRequest)
 		return
 	}
 	period, err := time.ParseDuration(cmp.Or(query.Get("for"), "1s"))
 	if err != nil || period <= 0 || period > maxPeriod {
-		http.Error(w, fmt.Sprintf("for is %q: it must be a time such as 2s, and %v at the most", query.Get("for"), maxPeriod), http.StatusBadRequest)
+		problem := fmt.Sprintf("for is %q: it must be a time such as 2s, and %v at the most",
+			query.Get("for"), maxPeriod)
+		http.Error(w, problem, http.StatusBadRequest)
 		return
 	}
 	resume := pauseWriteTimeout(w, r)

@@ -190,7 +190,9 @@ func (c *client) Forget(ctx context.Context, keys ...string) error {
 	for _, t := range c.taggedCaches() {
 		if items, _ := itemsOf(t, keys); len(items) > 0 {
 			items = lists.Map(items, strings.Clone) // the scan outlives ctx
-			err = errs.Join(err, c.node.Remote.RunDetached(ctx, func(ctx context.Context) error { return t.erase(ctx, items) }))
+			err = errs.Join(err, c.node.Remote.RunDetached(ctx, func(ctx context.Context) error {
+				return t.erase(ctx, items)
+			}))
 		}
 	}
 	return err
@@ -227,7 +229,8 @@ func (c *cache) clear(ctx context.Context, options BulkOptions) (removed int64, 
 		return 0, err
 	}
 	if p.Node.NoRedis {
-		return 0, fmt.Errorf("%w: cache %q: Clear needs Redis: use Client.Flush, which empties L1 on all nodes", ErrNoRedis, c.name())
+		return 0, fmt.Errorf("%w: cache %q: Clear needs Redis: use Client.Flush, which empties L1 on all nodes",
+			ErrNoRedis, c.name())
 	}
 	removed, err = p.Node.Deleter.Clear(ctx, p.Keys.Prefix, pause)
 	return removed, c.writeFailure("clear", nil, err)
@@ -247,7 +250,8 @@ func (o BulkOptions) pacer(cache string) (func(ctx context.Context, keys int, mo
 	const defaultRate, maxRate = 10_000, 10_000_000
 	rate := cmp.Or(o.KeysPerSecond, defaultRate)
 	if rate < 0 || rate > maxRate {
-		return nil, fmt.Errorf("nearcache: cache %q: BulkOptions.KeysPerSecond is %d: it must be from 1 to %d", cache, rate, maxRate)
+		return nil, fmt.Errorf("nearcache: cache %q: BulkOptions.KeysPerSecond is %d: it must be from 1 to %d",
+			cache, rate, maxRate)
 	}
 	began, done := time.Now(), 0
 	return func(ctx context.Context, keys int, more bool) error {

@@ -107,7 +107,9 @@ func (c *Keyed[K, V]) Invalidate(ctx context.Context, keys ...K) error {
 }
 
 // LoadKeyed adapts a loader with typed keys to Config.Load: see [Keyed].
-func LoadKeyed[K comparable, V any](load func(ctx context.Context, key K) (V, error)) func(ctx context.Context, key string) (V, error) {
+func LoadKeyed[K comparable, V any](
+	load func(ctx context.Context, key K) (V, error),
+) func(ctx context.Context, key string) (V, error) {
 	return func(ctx context.Context, text string) (value V, err error) {
 		key, err := ParseKey[K](text)
 		if err != nil {
@@ -118,7 +120,9 @@ func LoadKeyed[K comparable, V any](load func(ctx context.Context, key K) (V, er
 }
 
 // LoadManyKeyed adapts a batch loader with typed keys to Config.LoadMany: see [Keyed].
-func LoadManyKeyed[K comparable, V any](load func(ctx context.Context, keys []K) (map[K]V, error)) func(ctx context.Context, keys []string) (map[string]V, error) {
+func LoadManyKeyed[K comparable, V any](
+	load func(ctx context.Context, keys []K) (map[K]V, error),
+) func(ctx context.Context, keys []string) (map[string]V, error) {
 	return func(ctx context.Context, texts []string) (map[string]V, error) {
 		keys, wrong := make([]K, 0, len(texts)), []error(nil)
 		for _, text := range texts {

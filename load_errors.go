@@ -102,7 +102,10 @@ type twoErrors struct{ err, also error }
 func (e *twoErrors) Error() string        { return e.err.Error() }
 func (e *twoErrors) Unwrap() error        { return e.err }
 func (e *twoErrors) Is(target error) bool { return errors.Is(e.also, target) }
-func (e *twoErrors) As(target any) bool   { return errors.As(e.err, target) || errors.As(e.also, target) }
+
+func (e *twoErrors) As(target any) bool {
+	return errors.As(e.err, target) || errors.As(e.also, target)
+}
 
 // identifiesAbsence reports whether Config.NotFound can be recognized, and is no failure that the library reports itself.
 func identifiesAbsence(own error) (identifies bool) {
@@ -127,7 +130,8 @@ func (a *absence) splitByKey(cache string, err error, keys []string) (byKey map[
 		case *KeyError:
 			cause := a.unambiguous(e.Err, 1)
 			if cause == nil {
-				cause = fmt.Errorf("nearcache: the loader of the cache %q returned a KeyError without a cause for %q", cache, e.Key)
+				cause = fmt.Errorf("nearcache: the loader of the cache %q returned a KeyError without a cause for %q",
+					cache, e.Key)
 			}
 			if !asked[e.Key] { // it is from a cache that the loader has read, and says nothing about our keys
 				break

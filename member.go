@@ -13,6 +13,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/refresh"
 	"github.com/go-nearcache/nearcache/internal/cache/tags"
+	"github.com/go-nearcache/nearcache/internal/cache/write"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -43,13 +45,18 @@ type member struct {
 
 // attach creates the features that the config asks for.
 func (m *member) attach(client *client, config erasedConfig, role tagRole) {
-	m.feed.keys, m.feed.node, m.feed.switches = m.Keys, m.Node, &m.Switches
-	m.feed.itemPrefix, m.feed.ofTags = m.Keys.Prefix, role.generations
+	m.feed.keys = m.Keys
+	m.feed.node = m.Node
+	m.feed.switches = &m.Switches
+	m.feed.itemPrefix = m.Keys.Prefix
+	m.feed.ofTags = role.generations
 	if role.items != nil {
 		m.feed.itemPrefix = strings.TrimSuffix(m.Keys.Prefix, itemsPrefix)
-		m.entry.ItemKey, m.entry.Translate = m.feed.itemKey, role.items.index.Translate
+		m.entry.ItemKey = m.feed.itemKey
+		m.entry.Translate = role.items.index.Translate
 	}
-	m.Events, m.Registry = &m.feed, role.registry
+	m.Events = &m.feed
+	m.Registry = role.registry
 	if !role.generations {
 		m.Missed = m.noteMiss
 	}
@@ -66,47 +73,118 @@ func (m *member) attach(client *client, config erasedConfig, role tagRole) {
 	if config.FailSafe.MaxAge > 0 {
 		var keyTracking *failsafe.KeyTracking
 		if m.Node.Servers.Capabilities().RegistersKeys {
-			keyTracking = &failsafe.KeyTracking{Node: m.Node, Prefix: m.Keys.Prefix, Spawn: m.Scope.Go, Explain: m.Reject}
+			keyTracking = &failsafe.KeyTracking{
+				Node:    m.Node,
+				Prefix:  m.Keys.Prefix,
+				Spawn:   m.Scope.Go,
+				Explain: m.Reject,
+			}
 		}
 		m.lastGood = failsafe.New(m.Node.Local, failsafe.Config{
-			Cache: config.Name, MaxAge: config.FailSafe.MaxAge, RetryAfter: config.FailSafe.RetryAfter, SourceLag: config.SourceLag,
-			KeyTracking: keyTracking, VariableBytes: heapsize.New(config.valueType).Variable(),
+			Cache:         config.Name,
+			MaxAge:        config.FailSafe.MaxAge,
+			RetryAfter:    config.FailSafe.RetryAfter,
+			SourceLag:     config.SourceLag,
+			KeyTracking:   keyTracking,
+			VariableBytes: heapsize.New(config.valueType).Variable(),
 			DeletedSince: func(ctx context.Context, keys []string, since []localcache.Instant) []bool {
 				return m.Node.Pushes.DeletedSince(ctx, m.Keys.Prefix, keys, since)
 			},
 		})
-		m.FailSafe, m.entry.GoneTTL = m.lastGood, config.FailSafe.MaxAge+config.LocalTTL
+		m.FailSafe = m.lastGood
+		m.entry.GoneTTL = config.FailSafe.MaxAge + config.LocalTTL
 	}
 	if config.RefreshAhead > 0 {
 		m.Origins = m.Node.Origins
 	}
 	if config.RefreshAhead > 0 || config.StaleWhileRevalidate > 0 {
 		m.Refresher = &refresh.Ahead{
-			Spawn: m.Scope.Go, Refresh: m.Refresh, Loads: true, Batches: config.LoadMany != nil, Refused: &m.refused,
-			Advisor: refresh.Advisor{Logger: m.Node.Logger, Cache: config.Name}, Detached: config.DetachedRefresh,
+			Spawn:    m.Scope.Go,
+			Refresh:  m.Refresh,
+			Loads:    true,
+			Batches:  config.LoadMany != nil,
+			Refused:  &m.refused,
+			Advisor:  refresh.Advisor{Logger: m.Node.Logger, Cache: config.Name},
+			Detached: config.DetachedRefresh,
 		}
 	} else if role.generations && !m.Node.NoRedis {
-		m.Expiry.RefreshAhead, m.Extends = tags.GenerationRenewal, true
+		m.Expiry.RefreshAhead = tags.GenerationRenewal
+		m.Extends = true
 		if m.Node.Servers.Capabilities().RegistersKeys {
 			m.Expiry.RefreshAhead = tags.RegisteredRenewal
 		}
-		m.Refresher = &refresh.Ahead{Spawn: m.Scope.Go, Refresh: m.Extend, Batches: true, Detached: true, Refused: &m.refused}
+		m.Refresher = &refresh.Ahead{
+			Spawn:    m.Scope.Go,
+			Refresh:  m.Extend,
+			Batches:  true,
+			Detached: true,
+			Refused:  &m.refused,
+		}
 	}
 	if client.verifier != nil {
-		m.Samplers = append(m.Samplers, &audit.Verify{Verifier: client.verifier, Reads: m.Pipeline, Counts: &m.verified})
+		m.Samplers = append(m.Samplers, &audit.Verify{
+			Verifier: client.verifier,
+			Reads:    m.Pipeline,
+			Counts:   &m.verified,
+		})
 	}
 	if m.shadows = config.Shadow.SampleRate > 0; m.shadows {
 		m.Samplers = append(m.Samplers, audit.NewShadow(audit.Options(config.Shadow), m.Pipeline, &m.shadowed))
 	}
 	if config.RefreshInvalidated > 0 {
 		m.hot = &refresh.Hot{
-			Spawn: m.Scope.Go, Read: m.reread, Loads: m.Loads(), Batches: config.LoadMany != nil,
-			PerSecond: config.RefreshInvalidated, Keys: client.hotKeys, Refused: &m.refused,
-			Readers: reqctx.Readers{Keys: &m.Contexts}, Advisor: refresh.Advisor{Logger: m.Node.Logger, Cache: config.Name},
+			Spawn:     m.Scope.Go,
+			Read:      m.reread,
+			Loads:     m.Loads(),
+			Batches:   config.LoadMany != nil,
+			PerSecond: config.RefreshInvalidated,
+			Keys:      client.hotKeys,
+			Refused:   &m.refused,
+			Readers:   reqctx.Readers{Keys: &m.Contexts},
+			Advisor:   refresh.Advisor{Logger: m.Node.Logger, Cache: config.Name},
 		}
 		m.Samplers = append(m.Samplers, m.hot)
 	}
 	m.Set(readthrough.Sampled, len(m.Samplers) > 0 || m.Node.OnModified != nil)
+}
+
+// newWriter makes the write path of a cache, which shares the codec and the TTLs of the read path.
+func (m *member) newWriter(client *client, config erasedConfig, role tagRole) *write.Writer {
+	n := client.node
+	w := &write.Writer{
+		Node:          n,
+		Keys:          m.Keys,
+		Codec:         m.Codec,
+		Expiry:        m.Expiry,
+		Redis:         n.Remote,
+		Leases:        &n.Remote.Leases,
+		Tombstones:    &n.Remote.Tombstones,
+		Check:         m.checkWrite,
+		Read:          m.ForUpdate,
+		Watch:         m.Watch,
+		Storing:       m.Storing,
+		TraceParent:   n.Telemetry.TraceParent,
+		Store:         config.safeStore(),
+		Remove:        config.safeRemove(),
+		Logger:        n.Logger,
+		NoRedis:       n.NoRedis,
+		Pushes:        &n.Pushes,
+		LoaderInfo:    &m.entry.LoaderInfo,
+		LeaseTTL:      m.LeaseTTL(),
+		RemoteTimeout: client.options.RemoteTimeout,
+	}
+	if role.generations || role.items != nil { // a Tagged calls noteWrite itself, with the keys that the user passed
+		w.Check = m.Check
+	}
+	if config.Store != nil {
+		w.Read = func(ctx context.Context, key string) (erased.Value, bool, l2.Reply, error) {
+			return m.ForStore(ctx, key, &w.Contexts)
+		}
+	}
+	if config.RequestScoped {
+		w.Contexts.ScopeToCalls()
+	}
+	return w
 }
 
 // noteKey warns once of a key that already has the cache's prefix.

@@ -281,7 +281,9 @@ func (o Options) withDefaults() Options {
 	o.MaxBytes = cmp.Or(o.MaxBytes, DefaultMaxBytes)
 	o.RemoteTimeout = cmp.Or(o.RemoteTimeout, DefaultRemoteTimeout)
 	o.Logger = usercode.Logger(cmp.Or(o.Logger, usercode.DefaultLogger()))
-	o.UnorderedPrefixes = lists.Map(o.UnorderedPrefixes, func(prefix string) string { return strings.TrimRight(prefix, "*") })
+	o.UnorderedPrefixes = lists.Map(o.UnorderedPrefixes, func(prefix string) string {
+		return strings.TrimRight(prefix, "*")
+	})
 	if o.Tracking == Degrade && o.DegradedTTL == 0 {
 		o.DegradedTTL = o.MaxStaleness
 	}
@@ -329,58 +331,92 @@ const needsBroadcast = "conflicts with RequireKeyTracking: it needs the invalida
 func (o Options) validate() error {
 	without, onBus, redis := o.withoutRedis(), o.Tracking == RequireBus, o.Redis
 	// The addresses come first: later errors quote them, and an invalid one may contain a password.
-	for field, addresses := range map[string][]string{"InitAddress": redis.InitAddress, "Standalone.ReplicaAddress": redis.Standalone.ReplicaAddress} {
+	for field, addresses := range map[string][]string{
+		"InitAddress":               redis.InitAddress,
+		"Standalone.ReplicaAddress": redis.Standalone.ReplicaAddress,
+	} {
 		for _, address := range addresses {
 			if err := conn.CheckAddress(address, redis); err != nil {
 				return fmt.Errorf("nearcache: Options.Redis.%s: %w", field, err)
 			}
 		}
 	}
+	isReserved := func(prefix string) bool { return strings.HasPrefix(prefix, replica.HeartbeatPrefix) }
+	isNotLiteral := func(prefix string) bool {
+		return prefix == "" || prefix == AllKeys || strings.Contains(prefix, "*")
+	}
 	if err := firstBroken(errs.Option, []rule{
-		{o.Bus != nil && len(redis.InitAddress) > 0 && o.Tracking != Degrade && !onBus, "Bus", "set together with Redis", "conflicts with Redis unless Tracking is Degrade or RequireBus: Redis sends its own invalidations, so leave one of the two out"},
+		{o.Bus != nil && len(redis.InitAddress) > 0 && o.Tracking != Degrade && !onBus,
+			"Bus", "set together with Redis",
+			"conflicts with Redis unless Tracking is Degrade or RequireBus: " +
+				"Redis sends its own invalidations, so leave one of the two out"},
 		{len(redis.InitAddress) == 0 && o.Bus == nil, "Redis.InitAddress", "empty",
-			`must name a server, such as []string{"127.0.0.1:6379"}: to run one process without Redis, set Options.Redis to embedded.Redis(embedded.Options{})`},
+			`must name a server, such as []string{"127.0.0.1:6379"}: ` +
+				"to run one process without Redis, set Options.Redis to embedded.Redis(embedded.Options{})"},
 		{o.StartWithoutRedis && without, "StartWithoutRedis", true, "needs Redis: leave it out"},
-		{redis.PipelineMultiplex > rueidis.MaxPipelineMultiplex, "Redis.PipelineMultiplex", redis.PipelineMultiplex, fmt.Sprintf("must be at most %d", rueidis.MaxPipelineMultiplex)},
-		{redis.RingScaleEachConn > maxRingScale, "Redis.RingScaleEachConn", redis.RingScaleEachConn, fmt.Sprintf("is an exponent of 2, and must be at most %d", maxRingScale)},
+		{redis.PipelineMultiplex > rueidis.MaxPipelineMultiplex, "Redis.PipelineMultiplex", redis.PipelineMultiplex,
+			fmt.Sprintf("must be at most %d", rueidis.MaxPipelineMultiplex)},
+		{redis.RingScaleEachConn > maxRingScale, "Redis.RingScaleEachConn", redis.RingScaleEachConn,
+			fmt.Sprintf("is an exponent of 2, and must be at most %d", maxRingScale)},
 		{redis.SelectDB < 0 && !without, "Redis.SelectDB", redis.SelectDB, "must not be negative"},
 		within("RemoteTimeout", o.RemoteTimeout, time.Millisecond, time.Minute), // before the timeouts that derive from it
 		{redis.Dialer.Timeout < 0 && !without, "Redis.Dialer.Timeout", redis.Dialer.Timeout, "must not be negative"},
-		{redis.Sentinel.MasterSet != "" && redis.Sentinel.Dialer.Timeout < 0, "Redis.Sentinel.Dialer.Timeout", redis.Sentinel.Dialer.Timeout, "must not be negative"},
-		{redis.Sentinel.MasterSet != "" && redis.ForceSingleClient, "Redis.ForceSingleClient", true, "must be false with Sentinel.MasterSet: the addresses are those of sentinels"},
-		{redis.ReplicaOnly, "Redis.ReplicaOnly", true, "must be false, since a primary is needed to know how far replicas are behind: set Redis.ReadNodeSelector, such as rueidis.PreferReplicaNodeSelector()"},
-		{redis.SendToReplicas != nil || redis.ReplicaSelector != nil, //nolint:staticcheck // it is deprecated, and set by some
-			"Redis.SendToReplicas or ReplicaSelector", "set", "must be nil: the reads of caches go to replicas if Redis.ReadNodeSelector is set, such as to rueidis.PreferReplicaNodeSelector()"},
-		{len(redis.Standalone.ReplicaAddress) > 0 && !o.readsReplicas() && !o.FollowReplicas, "Redis.Standalone.ReplicaAddress", fmt.Sprintf("%q", redis.Standalone.ReplicaAddress), "is only for FollowReplicas, or for a Redis.ReadNodeSelector, which chooses among them, such as rueidis.PreferReplicaNodeSelector()"},
+		{redis.Sentinel.MasterSet != "" && redis.Sentinel.Dialer.Timeout < 0, "Redis.Sentinel.Dialer.Timeout",
+			redis.Sentinel.Dialer.Timeout, "must not be negative"},
+		{redis.Sentinel.MasterSet != "" && redis.ForceSingleClient, "Redis.ForceSingleClient", true,
+			"must be false with Sentinel.MasterSet: the addresses are those of sentinels"},
+		{redis.ReplicaOnly, "Redis.ReplicaOnly", true,
+			"must be false, since a primary is needed to know how far replicas are behind: " +
+				"set Redis.ReadNodeSelector, such as rueidis.PreferReplicaNodeSelector()"},
+		{redis.SendToReplicas != nil || redis.ReplicaSelector != nil, //nolint:staticcheck // deprecated, but in use
+			"Redis.SendToReplicas or ReplicaSelector", "set",
+			"must be nil: the reads of caches go to replicas if Redis.ReadNodeSelector is set, " +
+				"such as to rueidis.PreferReplicaNodeSelector()"},
+		{len(redis.Standalone.ReplicaAddress) > 0 && !o.readsReplicas() && !o.FollowReplicas,
+			"Redis.Standalone.ReplicaAddress", fmt.Sprintf("%q", redis.Standalone.ReplicaAddress),
+			"is only for FollowReplicas, or for a Redis.ReadNodeSelector, which chooses among them, " +
+				"such as rueidis.PreferReplicaNodeSelector()"},
 		{o.FollowReplicas && without, "FollowReplicas", true, "needs Redis: leave it out"},
-		{o.FollowReplicas && o.MaxStaleness < leastFollowing, "MaxStaleness", o.MaxStaleness, fmt.Sprintf("must be at least %v with FollowReplicas", leastFollowing)},
-		{o.FollowReplicas && slices.ContainsFunc(o.Prefixes, func(prefix string) bool { return strings.HasPrefix(prefix, replica.HeartbeatPrefix) }),
-			"Prefixes", fmt.Sprintf("%q", o.Prefixes),
+		{o.FollowReplicas && o.MaxStaleness < leastFollowing, "MaxStaleness", o.MaxStaleness,
+			fmt.Sprintf("must be at least %v with FollowReplicas", leastFollowing)},
+		{o.FollowReplicas && slices.ContainsFunc(o.Prefixes, isReserved), "Prefixes", fmt.Sprintf("%q", o.Prefixes),
 			"must not use the reserved prefix \"" + replica.HeartbeatPrefix + "\" if FollowReplicas is set"},
-		{redis.Standalone.EnableRedirect, "Redis.Standalone.EnableRedirect", true, "must be false: name the primary, sentinels or nodes of a cluster"},
+		{redis.Standalone.EnableRedirect, "Redis.Standalone.EnableRedirect", true,
+			"must be false: name the primary, sentinels or nodes of a cluster"},
 		within("MaxStaleness", o.MaxStaleness, 5*time.Millisecond, 10*time.Minute),
 		{o.Tracking < RequireTracking || o.Tracking > RequireKeyTracking, "Tracking", o.Tracking,
 			"must be RequireTracking, Degrade, RequireBus or RequireKeyTracking"},
-		{o.Tracking == RequireKeyTracking && without, "Tracking", o.Tracking, "can be RequireKeyTracking only with Redis: leave it out"},
+		{o.Tracking == RequireKeyTracking && without, "Tracking", o.Tracking,
+			"can be RequireKeyTracking only with Redis: leave it out"},
 		{o.Tracking == RequireKeyTracking && o.readsReplicas(), "Redis.ReadNodeSelector", "set", needsBroadcast},
 		{o.Tracking == RequireKeyTracking && o.FollowReplicas, "FollowReplicas", true, needsBroadcast},
-		{onBus && o.Bus == nil, "Tracking", o.Tracking, "can be RequireBus only with Bus: set that, on a transport with a fence such as Redis Streams"},
-		{onBus && o.readsReplicas(), "Redis.ReadNodeSelector", "set", "conflicts with RequireBus: a replica may lag behind an announcement, so leave it out"},
-		{onBus && o.FollowReplicas, "FollowReplicas", true, "conflicts with RequireBus: it needs tracking, so leave it out"},
+		{onBus && o.Bus == nil, "Tracking", o.Tracking,
+			"can be RequireBus only with Bus: set that, on a transport with a fence such as Redis Streams"},
+		{onBus && o.readsReplicas(), "Redis.ReadNodeSelector", "set",
+			"conflicts with RequireBus: a replica may lag behind an announcement, so leave it out"},
+		{onBus && o.FollowReplicas, "FollowReplicas", true,
+			"conflicts with RequireBus: it needs tracking, so leave it out"},
 		{onBus && o.Canary != 0, "Canary", o.Canary, "conflicts with RequireBus: it needs tracking, so leave it out"},
-		{onBus && o.Verify.SampleRate > 0, "Verify.SampleRate", o.Verify.SampleRate, "conflicts with RequireBus: a write that is not announced yet would raise an alarm, so leave Verify out"},
+		{onBus && o.Verify.SampleRate > 0, "Verify.SampleRate", o.Verify.SampleRate,
+			"conflicts with RequireBus: a write that is not announced yet would raise an alarm, so leave Verify out"},
 		{o.Tracking == Degrade && without, "Tracking", o.Tracking, "can be Degrade only with Redis: leave it out"},
 		{o.Tracking != Degrade && o.DegradedTTL != 0, "DegradedTTL", o.DegradedTTL, "is only for Tracking: Degrade"},
-		{o.DegradedTTL == NoLocal && o.Bus != nil, "DegradedTTL", "NoLocal", "must not turn L1 off (NoLocal) if Bus is set: the bus would have nothing to invalidate, so leave one of the two out"},
-		within("DegradedTTL", o.DegradedTTL, time.Millisecond, 10*time.Minute).unless(o.DegradedTTL == NoLocal || o.Tracking != Degrade),
+		{o.DegradedTTL == NoLocal && o.Bus != nil, "DegradedTTL", "NoLocal",
+			"must not turn L1 off (NoLocal) if Bus is set: " +
+				"the bus would have nothing to invalidate, so leave one of the two out"},
+		within("DegradedTTL", o.DegradedTTL, time.Millisecond, 10*time.Minute).
+			unless(o.DegradedTTL == NoLocal || o.Tracking != Degrade),
 		{o.MaxBytes < 0, "MaxBytes", o.MaxBytes, "must be positive"},
 		{o.Testing.ImitateRedis && !without, "Testing.ImitateRedis", true, "conflicts with Redis: leave it out"},
 		{o.Canary != 0 && without, "Canary", o.Canary, "needs Redis to send its invalidation: leave it out"},
 		within("Canary", o.Canary, 10*time.Millisecond, time.Hour).unless(o.Canary == 0),
-		{slices.ContainsFunc(o.UnorderedPrefixes, func(prefix string) bool { return prefix == "" || prefix == AllKeys || strings.Contains(prefix, "*") }),
-			"UnorderedPrefixes", fmt.Sprintf("%q", o.UnorderedPrefixes), `must be literal beginnings of keys, such as "rate:": to exempt all keys, set UnorderedReads`},
-		{o.OnDisconnect < BypassLocal || o.OnDisconnect > FailReads, "OnDisconnect", o.OnDisconnect, "must be BypassLocal, ServeStale or FailReads"},
-		{o.OnDisconnect != ServeStale && o.StaleLimit != 0, "StaleLimit", o.StaleLimit, "is only for OnDisconnect: ServeStale, which is " + o.OnDisconnect.String()},
+		{slices.ContainsFunc(o.UnorderedPrefixes, isNotLiteral), "UnorderedPrefixes",
+			fmt.Sprintf("%q", o.UnorderedPrefixes),
+			`must be literal beginnings of keys, such as "rate:": to exempt all keys, set UnorderedReads`},
+		{o.OnDisconnect < BypassLocal || o.OnDisconnect > FailReads, "OnDisconnect", o.OnDisconnect,
+			"must be BypassLocal, ServeStale or FailReads"},
+		{o.OnDisconnect != ServeStale && o.StaleLimit != 0, "StaleLimit", o.StaleLimit,
+			"is only for OnDisconnect: ServeStale, which is " + o.OnDisconnect.String()},
 		within("StaleLimit", o.StaleLimit, o.MaxStaleness, 24*time.Hour).unless(o.OnDisconnect != ServeStale),
 	}, o.Verify.rules(without)); err != nil {
 		return err
@@ -390,9 +426,14 @@ func (o Options) validate() error {
 			return fmt.Errorf("nearcache: Options.Prefixes: %w", err)
 		}
 	}
-	for field, given := range map[string]any{"TracerProvider": o.TracerProvider, "MeterProvider": o.MeterProvider, "Propagator": o.Propagator} {
+	for field, given := range map[string]any{
+		"TracerProvider": o.TracerProvider,
+		"MeterProvider":  o.MeterProvider,
+		"Propagator":     o.Propagator,
+	} {
 		if v := reflect.ValueOf(given); v.Kind() == reflect.Pointer && v.IsNil() {
-			return errs.Option(field, fmt.Sprintf("a nil %T", given), "must be a provider, or nil without a type for the global one")
+			return errs.Option(field, fmt.Sprintf("a nil %T", given),
+				"must be a provider, or nil without a type for the global one")
 		}
 	}
 	return nil
@@ -412,9 +453,12 @@ func checkPrefixes(prefixes []string) error {
 func (v Verify) rules(withoutRedis bool) []rule {
 	return []rule{
 		{!(v.SampleRate >= 0 && v.SampleRate <= 1), "Verify.SampleRate", v.SampleRate, "must be from 0 to 1"},
-		{v.SampleRate == 0 && v != (Verify{}), "Verify.SampleRate", "0", "must be positive if MaxPerSecond or LogKeys is set"},
-		{v.SampleRate > 0 && withoutRedis, "Verify.SampleRate", v.SampleRate, "needs Redis to compare with: leave Verify out"},
-		{v.SampleRate > 0 && (v.MaxPerSecond < 1 || v.MaxPerSecond > 1000), "Verify.MaxPerSecond", v.MaxPerSecond, "must be from 1 to 1000"},
+		{v.SampleRate == 0 && v != (Verify{}), "Verify.SampleRate", "0",
+			"must be positive if MaxPerSecond or LogKeys is set"},
+		{v.SampleRate > 0 && withoutRedis, "Verify.SampleRate", v.SampleRate,
+			"needs Redis to compare with: leave Verify out"},
+		{v.SampleRate > 0 && (v.MaxPerSecond < 1 || v.MaxPerSecond > 1000), "Verify.MaxPerSecond", v.MaxPerSecond,
+			"must be from 1 to 1000"},
 	}
 }
 

@@ -51,7 +51,9 @@ func (c *cache) get(ctx context.Context, key string, o readthrough.Options) (*re
 }
 
 // getItem reads one item. load is the loader of GetFunc, or nil.
-func (c *cache) getItem(ctx context.Context, key string, load readthrough.Loader, o readthrough.Options) readthrough.Result {
+func (c *cache) getItem(
+	ctx context.Context, key string, load readthrough.Loader, o readthrough.Options,
+) readthrough.Result {
 	if load != nil {
 		c.member.entry.LoaderInfo.NoteGetFunc()
 	}
@@ -79,7 +81,9 @@ func forReader[V any](value erased.Value, err error, clone *func(V) V) (none V, 
 // GetMany, and loads that no reader starts, such as those of RefreshInvalidated, call Config.Load. A cache that is read only
 // with GetFunc needs no Config.Load, also with RefreshAhead or StaleWhileRevalidate, unless its client has no Redis.
 // From its first GetFunc, the cache has a loader for Health.Serving and for pending invalidations: see docs/errors.md.
-func (c *Cache[V]) GetFunc(ctx context.Context, key string, load func(ctx context.Context, key string) (V, error), options ...ReadOption) (V, error) {
+func (c *Cache[V]) GetFunc(
+	ctx context.Context, key string, load func(ctx context.Context, key string) (V, error), options ...ReadOption,
+) (V, error) {
 	answer := c.core.getItem(ctx, key, loaderOf(load), readOptions(options))
 	return forReader(answer.Value, answer.Err, c.clone)
 }

@@ -60,7 +60,8 @@ func (c *relayClient) Claims() (claims []relay.Claim) {
 	} else if c.options.Tracking == RequireBus {
 		common = []string{relay.Announced}
 	}
-	prefixes := slices.DeleteFunc(slices.Clone(c.options.Prefixes), func(prefix string) bool { return prefix == "" }) // AllKeys claims nothing
+	// Open stores AllKeys as the empty prefix. It does not say which keys this client caches, so it is no claim.
+	prefixes := slices.DeleteFunc(slices.Clone(c.options.Prefixes), func(prefix string) bool { return prefix == "" })
 	for _, prefix := range prefixes {
 		claims = append(claims, relay.Claim{Prefix: prefix, Kind: strings.Join(common, " ")})
 	}
@@ -116,7 +117,9 @@ func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline t
 		return fmt.Errorf("nearcache: the pattern of the keys under %q: %w", sweep.Prefix, err)
 	}
 	markEmptied := func() error {
-		return c.node.Remote.Tombstones.WriteForPrefixes(ctx, func(prefix string) bool { return overlap(prefix, sweep.Prefix) })
+		return c.node.Remote.Tombstones.WriteForPrefixes(ctx, func(prefix string) bool {
+			return overlap(prefix, sweep.Prefix)
+		})
 	}
 	if sweep.First {
 		if err := markEmptied(); err != nil {

@@ -108,8 +108,8 @@ func (c *client) ensureDropIn(settings rueidisSettings) (*rueidisclient.Client, 
 		return nil, fmt.Errorf("%w: a drop-in client needs tracking, and Options.Tracking is RequireBus: "+
 			"use typed caches, or set it to RequireTracking or Degrade", ErrNoTracking)
 	case !n.Servers.Capabilities().PushesUnreadKeys:
-		return nil, fmt.Errorf("%w: a drop-in client needs BCAST tracking, and Options.Tracking is RequireKeyTracking: "+
-			"use typed caches, or set it to RequireTracking", ErrNoTracking)
+		return nil, fmt.Errorf("%w: a drop-in client needs BCAST tracking, "+
+			"and Options.Tracking is RequireKeyTracking: use typed caches, or set it to RequireTracking", ErrNoTracking)
 	case n.Closed():
 		return nil, ErrClosed
 	}
@@ -122,17 +122,26 @@ func (c *client) ensureDropIn(settings rueidisSettings) (*rueidisclient.Client, 
 		}
 		wrapped, err := rueidisclient.New(rueidisclient.Config{
 			Config: dropin.Config{
-				Servers: n.Servers, Remote: n.Remote, Rules: &n.Rules, Touch: reporter, FlushLocal: n.FlushLocal,
-				Name: rueidisName, MaxBytes: c.options.MaxBytes,
-				Unordered: c.options.UnorderedReads, Exempt: c.options.UnorderedPrefixes,
+				Servers:    n.Servers,
+				Remote:     n.Remote,
+				Rules:      &n.Rules,
+				Touch:      reporter,
+				FlushLocal: n.FlushLocal,
+				Name:       rueidisName,
+				MaxBytes:   c.options.MaxBytes,
+				Unordered:  c.options.UnorderedReads,
+				Exempt:     c.options.UnorderedPrefixes,
 			},
-			Invalidations: n.Invalidations, Owner: c.public,
-			DisableRetry: c.disableRetry, DisableCache: settings.disableCache,
+			Invalidations: n.Invalidations,
+			Owner:         c.public,
+			DisableRetry:  c.disableRetry,
+			DisableCache:  settings.disableCache,
 		})
 		if err != nil {
 			return nil, err
 		}
-		if err := n.Caches.Register(&node.Cache{Name: rueidisName, Member: dropInMember{wrapped, n}}, func() {}); err != nil {
+		entry := &node.Cache{Name: rueidisName, Member: dropInMember{wrapped, n}}
+		if err := n.Caches.Register(entry, func() {}); err != nil {
 			return nil, err
 		}
 		c.wrapped = wrapped
@@ -187,8 +196,16 @@ func (d dropInMember) SetBypass(flags uint8) {
 func (d dropInMember) stats() (_ CacheStats, shadows bool) {
 	n := d.Replies().Counts()
 	return CacheStats{
-		LocalHits: n.Hits, LocalStale: n.Stale, LocalMisses: n.Misses, LocalBypasses: n.Bypassed, LocalUncached: n.Uncached,
-		Coalesced: n.Coalesced, RemoteHits: n.Fetched, RemoteMisses: n.Absent, Announced: n.Announced, Unheld: n.Unheld,
+		LocalHits:     n.Hits,
+		LocalStale:    n.Stale,
+		LocalMisses:   n.Misses,
+		LocalBypasses: n.Bypassed,
+		LocalUncached: n.Uncached,
+		Coalesced:     n.Coalesced,
+		RemoteHits:    n.Fetched,
+		RemoteMisses:  n.Absent,
+		Announced:     n.Announced,
+		Unheld:        n.Unheld,
 	}, false
 }
 

@@ -138,7 +138,8 @@ func openUnlessBusy(ctx context.Context, options Options) (*Client, error) {
 	if !options.StartWithoutRedis {
 		defer time.AfterFunc(max(options.RemoteTimeout, DefaultRemoteTimeout)*3/2, func() {
 			if reply.Is(tryPlainStart(options.Redis), reply.Busy) {
-				giveUp(fmt.Errorf("%w: it is busy with a script: try again, or set Options.StartWithoutRedis", ErrUnavailable))
+				giveUp(fmt.Errorf("%w: it is busy with a script: "+
+					"try again, or set Options.StartWithoutRedis", ErrUnavailable))
 			}
 		}).Stop()
 	}

@@ -136,9 +136,19 @@ func (c *Client) Stats() Stats { return c.core.Stats() }
 func (c *client) Stats() Stats {
 	n, links := c.node, linkStats(c.node)
 	stats := Stats{
-		Caches: make(map[string]CacheStats), Local: n.Local.Stats(), Link: worst(links), Links: links,
-		Undelivered: UndeliveredStats(n.Remote.Waiting()), Refusals: refusals(n.Servers.Refusals()), Recency: RecencyStats(n.Touch.Counts()),
-		Losses: LossStats{Resumed: n.Resumed.Load(), Lost: n.Refiller.Lost.Load(), Refilled: n.Refiller.Refilled.Load(), Forgotten: n.Refiller.Forgotten.Load()},
+		Caches:      make(map[string]CacheStats),
+		Local:       n.Local.Stats(),
+		Link:        worst(links),
+		Links:       links,
+		Undelivered: UndeliveredStats(n.Remote.Waiting()),
+		Refusals:    refusals(n.Servers.Refusals()),
+		Recency:     RecencyStats(n.Touch.Counts()),
+		Losses: LossStats{
+			Resumed:   n.Resumed.Load(),
+			Lost:      n.Refiller.Lost.Load(),
+			Refilled:  n.Refiller.Refilled.Load(),
+			Forgotten: n.Refiller.Forgotten.Load(),
+		},
 		Source: SourceStats(n.Relays.Stats()),
 	}
 	for _, entry := range n.Caches.All() {
@@ -181,16 +191,43 @@ func hitsAndUnheld(entry *node.Cache) (hits, unheld uint64) {
 func (m *member) stats() (_ CacheStats, shadows bool) {
 	n, verified, shadowed := &m.Counts, &m.verified, &m.shadowed
 	stats := CacheStats{
-		LocalNegatives: n.LocalNegatives.Load(), LocalStale: n.LocalStale.Load(), Coalesced: n.Coalesced.Load(), LeaseWaits: n.LeaseWaits.Load(),
-		RemoteHits: n.RemoteHits.Load(), RemoteNegatives: n.RemoteNegatives.Load(), RemoteMisses: n.RemoteMisses.Load(),
-		LoadNegatives: n.LoadNegatives.Load(), LoadErrors: n.LoadErrors.Load(), Loads: n.Loads.Load(), LoadsUnasked: n.LoadsUnasked.Load(),
-		LoadsAbandoned: n.Abandoned.Load(), LoadsStuck: n.Stuck.Load(), LoadsQueued: m.Limiter.Queued(),
-		Refreshes: n.Refreshes.Load(), RefreshesInvalidated: m.rereads.Load(), RefreshesRefused: m.refused.Load(),
-		RemoteErrors: n.RemoteErrors.Load(), Unstored: n.Unstored.Load(), FailSafe: n.FailSafe.Load(),
-		Undecodable: m.Codec.Undecodable.Load(), Oversized: m.Codec.Oversized.Load(), EventsLost: m.feed.lost.Load(),
-		Announced: n.Announced.Load(), Unheld: n.Unheld.Load(),
-		Verify: VerifyStats{Coherent: verified.Same.Load(), Wrong: verified.Different.Load(), Unresolved: verified.Unresolved.Load(), Skipped: verified.Skipped.Load()},
-		Shadow: ShadowStats{Same: shadowed.Same.Load(), Different: shadowed.Different.Load(), Unresolved: shadowed.Unresolved.Load(), Skipped: shadowed.Skipped.Load()},
+		LocalNegatives:       n.LocalNegatives.Load(),
+		LocalStale:           n.LocalStale.Load(),
+		Coalesced:            n.Coalesced.Load(),
+		LeaseWaits:           n.LeaseWaits.Load(),
+		RemoteHits:           n.RemoteHits.Load(),
+		RemoteNegatives:      n.RemoteNegatives.Load(),
+		RemoteMisses:         n.RemoteMisses.Load(),
+		LoadNegatives:        n.LoadNegatives.Load(),
+		LoadErrors:           n.LoadErrors.Load(),
+		Loads:                n.Loads.Load(),
+		LoadsUnasked:         n.LoadsUnasked.Load(),
+		LoadsAbandoned:       n.Abandoned.Load(),
+		LoadsStuck:           n.Stuck.Load(),
+		LoadsQueued:          m.Limiter.Queued(),
+		Refreshes:            n.Refreshes.Load(),
+		RefreshesInvalidated: m.rereads.Load(),
+		RefreshesRefused:     m.refused.Load(),
+		RemoteErrors:         n.RemoteErrors.Load(),
+		Unstored:             n.Unstored.Load(),
+		FailSafe:             n.FailSafe.Load(),
+		Undecodable:          m.Codec.Undecodable.Load(),
+		Oversized:            m.Codec.Oversized.Load(),
+		EventsLost:           m.feed.lost.Load(),
+		Announced:            n.Announced.Load(),
+		Unheld:               n.Unheld.Load(),
+		Verify: VerifyStats{
+			Coherent:   verified.Same.Load(),
+			Wrong:      verified.Different.Load(),
+			Unresolved: verified.Unresolved.Load(),
+			Skipped:    verified.Skipped.Load(),
+		},
+		Shadow: ShadowStats{
+			Same:       shadowed.Same.Load(),
+			Different:  shadowed.Different.Load(),
+			Unresolved: shadowed.Unresolved.Load(),
+			Skipped:    shadowed.Skipped.Load(),
+		},
 	}
 	stats.LocalHits, stats.LocalMisses, stats.LocalBypasses = m.Lookups()
 	return stats, m.shadows
@@ -248,8 +285,11 @@ func (c *client) observe(snapshot *telemetry.Snapshot) {
 		snapshot.Caches = append(snapshot.Caches, entry.Reported.Raise(telemetry.CacheSnapshot{
 			Name: entry.Name,
 			Local: telemetry.Results{
-				Hit: int64(n.LocalHits), Miss: int64(n.LocalMisses), Stale: int64(n.LocalStale), Negative: int64(n.LocalNegatives),
-				Bypass: int64(n.LocalBypasses),
+				Hit:      int64(n.LocalHits),
+				Miss:     int64(n.LocalMisses),
+				Stale:    int64(n.LocalStale),
+				Negative: int64(n.LocalNegatives),
+				Bypass:   int64(n.LocalBypasses),
 			},
 			Remote: telemetry.Results{
 				Hit: int64(n.RemoteHits), Miss: int64(n.RemoteMisses), Negative: int64(n.RemoteNegatives),
@@ -287,7 +327,9 @@ func (c *client) observe(snapshot *telemetry.Snapshot) {
 	snapshot.Store = telemetry.StoreSnapshot{
 		Items: local.Items,
 		Evictions: telemetry.Evictions{
-			Capacity: int64(local.Evictions.Capacity), Expired: int64(local.Evictions.Expired), Rejected: int64(local.Evictions.Rejected),
+			Capacity: int64(local.Evictions.Capacity),
+			Expired:  int64(local.Evictions.Expired),
+			Rejected: int64(local.Evictions.Rejected),
 		},
 		Invalidations: telemetry.Invalidations{
 			Tracking:  effects(local.Invalidations.Tracking),
@@ -295,13 +337,19 @@ func (c *client) observe(snapshot *telemetry.Snapshot) {
 			Local:     effects(local.Invalidations.Local),
 		},
 		FillsRejected: telemetry.FillsRejected{
-			Invalidated: int64(local.Fills.Invalidated), Epoch: int64(local.Fills.Epoch), Capacity: int64(local.Fills.Capacity),
+			Invalidated: int64(local.Fills.Invalidated),
+			Epoch:       int64(local.Fills.Epoch),
+			Capacity:    int64(local.Fills.Capacity),
 		},
 	}
 	flushes := func(why servers.FlushReason) int64 { return c.node.Flushes[why].Load() }
 	snapshot.Flushes = telemetry.Flushes{
-		Reconnect: flushes(servers.FlushReconnect), Overflow: flushes(servers.FlushOverflow), FlushAll: flushes(servers.FlushAll),
-		Gap: flushes(servers.FlushGap), Manual: flushes(servers.FlushManual), Topology: flushes(servers.FlushTopology),
+		Reconnect: flushes(servers.FlushReconnect),
+		Overflow:  flushes(servers.FlushOverflow),
+		FlushAll:  flushes(servers.FlushAll),
+		Gap:       flushes(servers.FlushGap),
+		Manual:    flushes(servers.FlushManual),
+		Topology:  flushes(servers.FlushTopology),
 	}
 	source := c.node.Relays.Stats()
 	snapshot.Source = telemetry.Source{
@@ -309,7 +357,10 @@ func (c *client) observe(snapshot *telemetry.Snapshot) {
 		Unclaimed: int64(source.Unclaimed), Problems: int64(len(source.Problems)),
 	}
 	waiting := c.node.Remote.Waiting()
-	snapshot.Undelivered = telemetry.Undelivered{Waiting: int64(waiting.Keys + waiting.Prefixes), Lost: int64(waiting.Lost)}
+	snapshot.Undelivered = telemetry.Undelivered{
+		Waiting: int64(waiting.Keys + waiting.Prefixes),
+		Lost:    int64(waiting.Lost),
+	}
 	if !waiting.Since.IsZero() {
 		snapshot.Undelivered.Age = time.Since(waiting.Since)
 	}
@@ -317,13 +368,20 @@ func (c *client) observe(snapshot *telemetry.Snapshot) {
 		snapshot.Links = append(snapshot.Links, bus.Snapshot())
 	}
 	for _, refusal := range c.node.Servers.Refusals() {
-		one := telemetry.Refusal{Server: telemetry.ParseServer(refusal.Server), Reason: refusal.Reason, Operation: refusal.What}
+		one := telemetry.Refusal{
+			Server:    telemetry.ParseServer(refusal.Server),
+			Reason:    refusal.Reason,
+			Operation: refusal.What,
+		}
 		if !slices.Contains(snapshot.Refusals, one) { // of other prefixes
 			snapshot.Refusals = append(snapshot.Refusals, one)
 		}
 	}
 	if s := c.node.Servers.Uncovered(); s != nil && len(c.node.Servers.All()) == 0 { // StartWithoutRedis has reached no server yet
-		snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{Server: telemetry.ParseServer(s.Node.Address), Staleness: time.Since(s.Status().Since)})
+		snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{
+			Server:    telemetry.ParseServer(s.Node.Address),
+			Staleness: time.Since(s.Status().Since),
+		})
 	}
 	outages := make(map[string]time.Time) // by address
 	for _, s := range c.node.Servers.All() {
@@ -333,7 +391,10 @@ func (c *client) observe(snapshot *telemetry.Snapshot) {
 	}
 	if !c.node.Servers.Capabilities().WatchesServers { // the bus has the watermark, so a server is reported only while it does not answer
 		for address, since := range outages {
-			snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{Server: telemetry.ParseServer(address), Staleness: time.Since(since)})
+			snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{
+				Server:    telemetry.ParseServer(address),
+				Staleness: time.Since(since),
+			})
 		}
 		return
 	}

@@ -83,7 +83,9 @@ func (t *Tagged[V]) Get(ctx context.Context, key string, options ...ReadOption) 
 }
 
 // GetFunc is [Cache.GetFunc].
-func (t *Tagged[V]) GetFunc(ctx context.Context, key string, load func(ctx context.Context, key string) (V, error), options ...ReadOption) (value V, err error) {
+func (t *Tagged[V]) GetFunc(
+	ctx context.Context, key string, load func(ctx context.Context, key string) (V, error), options ...ReadOption,
+) (value V, err error) {
 	answer := t.core.getItem(ctx, key, loaderOf(load), readOptions(options))
 	return forReader(answer.Value, answer.Err, t.clone)
 }
@@ -131,7 +133,9 @@ func (t *Tagged[V]) SetMany(ctx context.Context, items map[string]V, options ...
 }
 
 // Update is [Cache.Update].
-func (t *Tagged[V]) Update(ctx context.Context, key string, change func(current V, exists bool) (V, error), options ...WriteOption) (value V, err error) {
+func (t *Tagged[V]) Update(
+	ctx context.Context, key string, change func(current V, exists bool) (V, error), options ...WriteOption,
+) (value V, err error) {
 	next, err := t.core.update(ctx, key, eraseChange(change), options)
 	return erased.As[V](next), err
 }

@@ -44,31 +44,43 @@ func openTagged(owner *Client, config erasedConfig, tagsOf func(key string) []st
 	case client == nil:
 		return nil, errs.NilClient(config.Name)
 	case tagsOf == nil:
-		return nil, fmt.Errorf("nearcache: cache %q: the tags function is nil: it must return the tags of a key; use New for a cache without tags", config.Name)
+		return nil, fmt.Errorf("nearcache: cache %q: the tags function is nil: it must return the tags of a key; "+
+			"use New for a cache without tags", config.Name)
 	case config.Prefix == "":
 		return nil, validateConfig(config, client.options)
 	case config.FailSafe.MaxAge != 0:
-		return nil, errs.Config(config.Name, "FailSafe", config.FailSafe, "is not supported with tags: their invalidations are unknown while Redis is unavailable")
+		return nil, errs.Config(config.Name, "FailSafe", config.FailSafe,
+			"is not supported with tags: their invalidations are unknown while Redis is unavailable")
 	case config.SourceLag != 0:
-		return nil, errs.Config(config.Name, "SourceLag", config.SourceLag, "is not supported with tags: the loader must see every change that was committed before a tag is invalidated")
+		return nil, errs.Config(config.Name, "SourceLag", config.SourceLag,
+			"is not supported with tags: "+
+				"the loader must see every change that was committed before a tag is invalidated")
 	case config.Store != nil || config.Remove != nil:
-		return nil, errs.Config(config.Name, "Store or Remove", "set", "is not supported with tags: change the source, and then call Delete")
+		return nil, errs.Config(config.Name, "Store or Remove", "set",
+			"is not supported with tags: change the source, and then call Delete")
 	case config.NoMarkers:
-		return nil, errs.Config(config.Name, "NoMarkers", true, "is not supported with tags: an item's key begins with the generations of its tags, which only this library can read, so use New")
+		return nil, errs.Config(config.Name, "NoMarkers", true,
+			"is not supported with tags: "+
+				"an item's key begins with the generations of its tags, which only this library can read, so use New")
 	}
 	n := client.node
 	index := &tags.Index{
-		Tags: tagsOf, Node: n,
+		Tags:     tagsOf,
+		Node:     n,
 		Items:    keycodec.Space{Cache: config.Name, Prefix: config.Prefix + itemsPrefix},
 		TagKeys:  keycodec.Space{Cache: config.Name + " tags", Prefix: config.Prefix + "tag:"},
 		LeaseTTL: config.withDefaults().LoadTimeout + client.options.RemoteTimeout,
-		Restores: config.loads(), Embedded: n.Embedded != nil,
+		Restores: config.loads(),
+		Embedded: n.Embedded != nil,
 	}
 	t := &tagged{index: index}
 	index.HasLoader = func() bool { return t.items.member.entry.LoaderInfo.HasLoader() }
 	role := tagRole{items: t}
 	if !n.NoRedis {
-		index.Redis, index.Inputs, index.Unpushed, role.registry = n.Remote, &n.Inputs, !n.Servers.Capabilities().SeesOtherWriters, index
+		index.Redis = n.Remote
+		index.Inputs = &n.Inputs
+		index.Unpushed = !n.Servers.Capabilities().SeesOtherWriters
+		role.registry = index
 	} else if !n.Unbounded {
 		index.Watermark = n.Servers.All()[0].Shard.AsOf
 	}
@@ -96,7 +108,8 @@ func (t *tagged) openGenerations(client *client, notFound error) error {
 			generations[name] = erased.Of(new(tags.NewGeneration()))
 		}
 		err := c.setMany(ctx, generations, nil)
-		if err == nil || errors.Is(err, ErrClosed) || errors.Is(err, ErrPending) && ctx.Err() == nil && !send.ConnectionBroke(err) {
+		if err == nil || errors.Is(err, ErrClosed) ||
+			errors.Is(err, ErrPending) && ctx.Err() == nil && !send.ConnectionBroke(err) {
 			return err // after ctx has ended, ErrPending may cover only the announcement on a bus
 		}
 		return c.deleteMany(ctx, tagNames) // a deletion also works in a full Redis, and is pending after ctx has ended
@@ -145,12 +158,16 @@ func (t *tagged) reader(o readthrough.Options, hasLoader bool) tags.Reader {
 	return tags.Reader{Options: o, Loads: hasLoader || t.items.reads.Loads()}
 }
 
-func (t *tagged) get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error) {
+func (t *tagged) get(
+	ctx context.Context, key string, o readthrough.Options,
+) (*readthrough.Record, erased.Value, error) {
 	hit, answer := t.read(ctx, key, nil, o)
 	return hit, answer.Value, answer.Err
 }
 
-func (t *tagged) getItem(ctx context.Context, key string, load readthrough.Loader, o readthrough.Options) readthrough.Result {
+func (t *tagged) getItem(
+	ctx context.Context, key string, load readthrough.Loader, o readthrough.Options,
+) readthrough.Result {
 	if load != nil { // also if the tags cannot be read
 		t.items.member.entry.LoaderInfo.NoteGetFunc()
 	}
@@ -214,7 +231,8 @@ func (t *tagged) warm(ctx context.Context, keys iter.Seq[string], options BulkOp
 	var failed error
 	err := t.items.warm(ctx, func(yield func(string) bool) {
 		for batch := range lists.Batches(keys, readthrough.MaxBatch) {
-			locations, failures, _ := t.index.LocateMany(ctx, batch, tags.Reader{Options: readthrough.Options{Flags: readthrough.Warming}})
+			reader := tags.Reader{Options: readthrough.Options{Flags: readthrough.Warming}}
+			locations, failures, _ := t.index.LocateMany(ctx, batch, reader)
 			for i, location := range locations {
 				if failed = failures[i]; failed != nil || !yield(location) {
 					return
@@ -236,9 +254,10 @@ func (t *tagged) explain(ctx context.Context, key string) Explanation {
 }
 
 func (t *tagged) set(ctx context.Context, key string, value erased.Value, options []WriteOption) error {
-	failures, err := t.put(ctx, []string{key}, []erased.Value{value}, options, func(locations []string, values []erased.Value, ttl time.Duration) ([]error, error) {
+	set := func(locations []string, values []erased.Value, ttl time.Duration) ([]error, error) {
 		return t.items.writes.Set(ctx, locations[0], values[0], ttl)
-	})
+	}
+	failures, err := t.put(ctx, []string{key}, []erased.Value{value}, options, set)
 	return t.items.writeFailure("set", err, failureOfOne(failures))
 }
 
@@ -247,14 +266,16 @@ func (t *tagged) setMany(ctx context.Context, items map[string]erased.Value, opt
 		return nil
 	}
 	keys, values := split(items)
-	failures, err := t.put(ctx, keys, values, options, func(locations []string, values []erased.Value, ttl time.Duration) ([]error, error) {
+	setMany := func(locations []string, values []erased.Value, ttl time.Duration) ([]error, error) {
 		return t.items.writes.SetMany(ctx, locations, values, ttl)
-	})
+	}
+	failures, err := t.put(ctx, keys, values, options, setMany)
 	return t.items.writeFailure("set", err, eachKeyError(keys, failures))
 }
 
 func (t *tagged) put(
-	ctx context.Context, keys []string, values []erased.Value, options []WriteOption, do func([]string, []erased.Value, time.Duration) ([]error, error),
+	ctx context.Context, keys []string, values []erased.Value, options []WriteOption,
+	do func([]string, []erased.Value, time.Duration) ([]error, error),
 ) ([]error, error) {
 	ttl, err := t.beforeWrite(options, keys...)
 	if err != nil {
@@ -300,8 +321,8 @@ func (t *tagged) update(
 		return t.items.update(ctx, key, change, nil) // for its error
 	}
 	registered := t.items.reads.Expiry.MaxRemote(expiry.Entry{}, ttl)
-	failures, err := t.index.Write(ctx, tags.Update, []string{key}, []time.Duration{registered}, func(locations []string, _ []int) (failures []error, err error) {
-		value, failures, err = t.items.writes.Update(ctx, locations[0], func(current erased.Value, exists bool) (erased.Value, error) {
+	update := func(locations []string, _ []int) (failures []error, err error) {
+		changeAndRegister := func(current erased.Value, exists bool) (erased.Value, error) {
 			next, err := change(current, exists)
 			if err != nil {
 				return next, err
@@ -310,9 +331,11 @@ func (t *tagged) update(
 				err = t.index.Register(ctx, locations, []time.Duration{longer})
 			}
 			return next, err
-		}, ttl)
+		}
+		value, failures, err = t.items.writes.Update(ctx, locations[0], changeAndRegister, ttl)
 		return failures, err
-	})
+	}
+	failures, err := t.index.Write(ctx, tags.Update, []string{key}, []time.Duration{registered}, update)
 	return value, t.items.writeFailure("update", err, failureOfOne(failures))
 }
 
@@ -325,9 +348,10 @@ func (t *tagged) touch(ctx context.Context, key string, options []WriteOption) e
 		return t.items.touch(ctx, key, nil) // for its error
 	}
 	ttls := []time.Duration{t.items.reads.Expiry.MaxRemote(expiry.Entry{}, ttl)}
-	failures, err := t.index.Write(ctx, tags.Touch, []string{key}, ttls, func(locations []string, _ []int) ([]error, error) {
+	touch := func(locations []string, _ []int) ([]error, error) {
 		return t.items.writes.Touch(ctx, locations[0], ttl)
-	})
+	}
+	failures, err := t.index.Write(ctx, tags.Touch, []string{key}, ttls, touch)
 	return t.items.writeFailure("touch", err, t.items.member.absence.ForReader(failureOfOne(failures)))
 }
 
@@ -387,8 +411,8 @@ func (t *tagged) erase(ctx context.Context, keys []string) error {
 		return len(location) > tags.LocationBytes && erased[tags.KeyOf(location)]
 	})
 	if err != nil {
-		return fmt.Errorf("nearcache: cache %q: Redis may still hold items of tags that were invalidated, so call it again: %w",
-			t.items.name(), node.Outage(ctx, err, "the scan has failed"))
+		return fmt.Errorf("nearcache: cache %q: Redis may still hold items of tags that were invalidated, "+
+			"so call it again: %w", t.items.name(), node.Outage(ctx, err, "the scan has failed"))
 	}
 	return nil
 }

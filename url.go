@@ -81,12 +81,17 @@ func parseURL(text string) (none rueidis.ClientOption, err error) {
 	}
 	_, hasColon := u.User.Password()
 	if primary := query.Get("master_name"); primary != "" && option.Sentinel.MasterSet == "" {
-		option.Sentinel = rueidis.SentinelOption{MasterSet: primary, Username: option.Username, Password: option.Password}
+		option.Sentinel = rueidis.SentinelOption{
+			MasterSet: primary,
+			Username:  option.Username,
+			Password:  option.Password,
+		}
 		option.Username, option.Password = "", ""
 	} else if !hasColon && !query.Has("password") {
 		option.Username, option.Password = "", option.Username
 	}
-	option.Username, option.Password = cmp.Or(option.Username, query.Get("username")), cmp.Or(option.Password, query.Get("password"))
+	option.Username = cmp.Or(option.Username, query.Get("username"))
+	option.Password = cmp.Or(option.Password, query.Get("password"))
 	if option.TLSConfig != nil {
 		conn.AcceptOwnNames(option.TLSConfig)
 	}
@@ -136,7 +141,8 @@ func hasStrayAt(u *url.URL) bool {
 	}
 	freeTexts := []string{"client_name", "username", "password", "master_set", "master_name", "identitySuffix"}
 	for parameter := range strings.SplitSeq(u.RawQuery, "&") {
-		if name, _, _ := strings.Cut(parameter, "="); strings.Contains(parameter, "@") && !slices.Contains(freeTexts, name) {
+		name, _, _ := strings.Cut(parameter, "=")
+		if strings.Contains(parameter, "@") && !slices.Contains(freeTexts, name) {
 			return true
 		}
 	}
@@ -184,7 +190,9 @@ func warnOfIgnored(query url.Values) {
 
 // misspelled returns the parameter from which name differs only in case or in up to two adjacent characters, or "".
 func misspelled(name string) string {
-	for _, known := range []string{"password", "username", "master_set", "client_name", "skip_verify", "dial_timeout", "write_timeout"} {
+	for _, known := range []string{
+		"password", "username", "master_set", "client_name", "skip_verify", "dial_timeout", "write_timeout",
+	} {
 		a, b := strings.ToLower(name), known
 		for a != "" && b != "" && a[0] == b[0] {
 			a, b = a[1:], b[1:]

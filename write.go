@@ -32,7 +32,8 @@ func ttlOverride(cache string, options []WriteOption) (time.Duration, error) {
 	}
 	ttl := options[len(options)-1].ttl()
 	if ttl < expiry.MinTTL || ttl > expiry.MaxTTL {
-		return 0, fmt.Errorf("nearcache: cache %q: TTL is %v: it %s", cache, ttl, errs.Range(ttl, expiry.MinTTL, expiry.MaxTTL))
+		return 0, fmt.Errorf("nearcache: cache %q: TTL is %v: it %s", cache, ttl,
+			errs.Range(ttl, expiry.MinTTL, expiry.MaxTTL))
 	}
 	return ttl, nil
 }
@@ -114,12 +115,16 @@ func split(items map[string]erased.Value) (keys []string, values []erased.Value)
 // not wait for the lock. See docs/limits.md for all limits.
 //
 // Update needs Redis. It returns the new value, ErrConflict after 64 tries, or an error of Redis.
-func (c *Cache[V]) Update(ctx context.Context, key string, change func(current V, exists bool) (V, error), options ...WriteOption) (V, error) {
+func (c *Cache[V]) Update(
+	ctx context.Context, key string, change func(current V, exists bool) (V, error), options ...WriteOption,
+) (V, error) {
 	value, err := c.core.update(ctx, key, eraseChange(change), options)
 	return erased.As[V](value), err
 }
 
-func (c *cache) update(ctx context.Context, key string, change write.Change, options []WriteOption) (erased.Value, error) {
+func (c *cache) update(
+	ctx context.Context, key string, change write.Change, options []WriteOption,
+) (erased.Value, error) {
 	ttl, err := ttlOverride(c.name(), options)
 	if err != nil {
 		return erased.Value{}, err
