@@ -13,6 +13,7 @@ linters:
     - errorlint
     - govet
     - ineffassign
+    - lll
     - misspell
     - modernize
     - nolintlint
@@ -23,6 +24,9 @@ linters:
     - usestdlibvars
     - wastedassign
   settings:
+    lll:
+      line-length: 120
+      tab-width: 4
     nolintlint:
       require-explanation: true
       require-specific: true
@@ -44,6 +48,14 @@ linters:
       # A constant of a group is explained as "Name: what it means", which reads better in a list than a sentence does.
       - linters: [revive]
         text: "comment on exported const .* should be of the form"
+      # The line length is limited only in the non-test files of the root package and of tracking.
+      - linters: [lll]
+        path-except: '^(tracking/)?[^/]+\.go$'
+      - linters: [lll]
+        path: '_test\.go$'
+      # A URL cannot be wrapped.
+      - linters: [lll]
+        source: '^\s*// (\[[^\]]+\]: )?https://\S+$'
 
 formatters:
   enable:
