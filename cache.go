@@ -16,7 +16,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
-// A Cache is a typed read-through cache for the items under one prefix. Make it with [New]. All methods may be called from any goroutine.
+// A Cache is a typed read-through cache for the items under one prefix. Make it with [New]. All methods may be called
+// from any goroutine.
 //
 // All readers of a node share the value that Get returns. Treat what it points to as read-only, or set Config.Clone.
 type Cache[V any] struct {
@@ -34,7 +35,8 @@ type cacheCore interface {
 	name() string
 	close(ctx context.Context) error
 
-	// get returns the record of a hit, or else a value or an error.
+	// get returns L1's record after a hit, and the caller copies the value out of it. After a miss, the record is nil,
+	// and get returns a value or an error.
 	get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error)
 	getItem(ctx context.Context, key string, load readthrough.Loader, o readthrough.Options) readthrough.Result
 	getMany(ctx context.Context, keys []string, o readthrough.Options, yield readthrough.Yield) error
@@ -62,8 +64,8 @@ type cache struct {
 	member *member
 }
 
-// New makes a cache on a client. If the config is invalid, the error names the field, the value and the rule. New also fails if
-// another cache of the client has the same name or prefix.
+// New makes a cache on a client. If the config is invalid, the error names the field, the value and the rule. New also
+// fails if another cache of the client has the same name or prefix.
 func New[V any](client *Client, config Config[V]) (*Cache[V], error) {
 	core, err := openCache(client, erase(config))
 	if err != nil {
@@ -72,8 +74,10 @@ func New[V any](client *Client, config Config[V]) (*Cache[V], error) {
 	return &Cache[V]{core: core, clone: cloneOf(config.Clone)}, nil
 }
 
+// openCache must not be inlined, or the user's package would compile the types inside a cache: see cacheCore.
+//
 //go:noinline
-func openCache(client *Client, config erasedConfig) (cacheCore, error) { // inlining would show the user's compiler a cache
+func openCache(client *Client, config erasedConfig) (cacheCore, error) {
 	c := new(cache)
 	return c, c.open(clientOf(client), config, tagRole{})
 }
@@ -86,17 +90,17 @@ func (c *cache) name() string { return c.reads.Keys.Cache }
 // Close ends this cache and frees its name and prefix, for example after a tenant has left. Its items stay in Redis.
 // [Client.Close] closes all caches, so they need not be closed first.
 //
-// New calls fail with an error that matches ErrClosed. Running loads may finish until ctx ends, and are then cancelled, in which
-// case the error wraps that of ctx. The channels of Events are closed. Removing the cache's entries scans all of L1.
-// A second call waits for the first.
+// New calls fail with an error that matches ErrClosed. Running loads may finish until ctx ends. Close then cancels
+// them, and its error wraps the error of ctx. The channels of Events are closed. Removing the cache's entries scans all
+// of L1. A second call waits for the first.
 //
-// The cache's pending invalidations get one attempt, even if ctx has ended, for at most Options.RemoteTimeout.
-// The client goes on delivering those that are left.
+// The cache's pending invalidations get one attempt, even if ctx has ended, for at most Options.RemoteTimeout. The
+// client goes on delivering the remaining invalidations.
 func (c *Cache[V]) Close(ctx context.Context) error { return c.core.close(ctx) }
 
 func (c *cache) close(ctx context.Context) error { return c.shutDown(ctx, c.reads.Keys.Prefix) }
 
-// shutDown is Close with an attempt for the pending invalidations under the prefixes.
+// shutDown implements Close. It tries once to deliver the pending invalidations under the prefixes.
 func (c *cache) shutDown(ctx context.Context, prefixes ...string) error {
 	m := c.member
 	m.Set(readthrough.Closed, true)
@@ -110,7 +114,8 @@ func (c *cache) shutDown(ctx context.Context, prefixes ...string) error {
 	}, prefixes...)
 }
 
-// emptyCacheBytes is what a cache takes from the budget of L1 besides its views. TestManyCachesAreSmall measures it.
+// emptyCacheBytes is the memory of a cache's own structs, which counts towards Options.MaxBytes. Its views of L1
+// (localcache.View) are counted separately. TestManyCachesAreSmall measures it.
 const emptyCacheBytes = 1500 +
 	int64(unsafe.Sizeof(readthrough.Pipeline{})+unsafe.Sizeof(member{})+unsafe.Sizeof(write.Writer{}))
 
@@ -123,7 +128,7 @@ func (c *cache) open(client *client, config erasedConfig, role tagRole) error {
 	if err := validateConfig(config, client.options); err != nil {
 		return err
 	}
-	if client.options.Testing.ImitateRedis { // a refresh needs Redis, so the item expires and loads again
+	if client.options.Testing.ImitateRedis { // refreshes need Redis, so items just expire instead
 		config.RefreshAhead, config.StaleWhileRevalidate = 0, 0
 	}
 	if config.isJSON && client.options.encodes() {

@@ -21,15 +21,16 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// The adapters in this file prepare the user's functions for the internal packages, which know no value type.
-// The functions may panic, call runtime.Goexit, or return a nil pointer as an error. The pipeline itself runs each loader
-// on a goroutine of its own.
+// The adapters in this file prepare the user's functions for the internal packages, which know no value type. The
+// functions may panic, call runtime.Goexit, or return a nil pointer as an error. Loaders need no adapter for a panic,
+// because package readthrough runs each on its own goroutine.
 
 func panicked(function string, ending *usercode.Ending) error {
 	return &PanicError{Value: ending.Value, Stack: slices.Concat(ending.Stack, []byte(functionLine+function+"\n"))}
 }
 
-// describeFailure returns the log attributes of a loader's failure. The value of a panic may hold cached data.
+// describeFailure returns the log attributes of a loader's failure. It logs only a summary of a panic's value, which
+// may hold cached data.
 func describeFailure(err error) []slog.Attr {
 	if p, ok := errors.AsType[*PanicError](err); ok {
 		summary := (&usercode.Ending{Value: p.Value}).Summary()
@@ -46,7 +47,7 @@ func describeFailure(err error) []slog.Attr {
 	return []slog.Attr{slog.String("cause", cause), slog.String("error", stdjson.RedactMismatches(err).Error())}
 }
 
-// safeError replaces an error whose methods panic: see usercode.Error. A KeyError keeps its key.
+// safeError replaces an error whose methods panic, such as a nil pointer: see usercode.Error. A KeyError keeps its key.
 func safeError(err error) error {
 	if err == nil || err == ErrNotFound { //nolint:errorlint // a shortcut for the usual values
 		return err
@@ -59,7 +60,7 @@ func safeError(err error) error {
 	})
 }
 
-// erase is the only part of New that depends on V.
+// erase converts a Config to a form without V, so that the rest of New is compiled only once: see cacheCore.
 func erase[V any](c Config[V]) erasedConfig {
 	e := erasedConfig{
 		loader:    loaderOf(c.Load),
@@ -120,7 +121,7 @@ func cloneOf[V any](clone func(V) V) *func(V) V {
 // A loadFunc is Config.Load, or the loader of GetFunc.
 type loadFunc[V any] func(ctx context.Context, key string) (V, error)
 
-// loaderOf returns nil for nil. It does not allocate.
+// loaderOf converts a loader to an interface without allocating. A nil function gives a nil interface.
 func loaderOf[V any](load loadFunc[V]) readthrough.Loader {
 	if load == nil {
 		return nil
@@ -133,7 +134,7 @@ func (load loadFunc[V]) Load(ctx context.Context, key string) (erased.Value, err
 	return erased.Of(&value), err
 }
 
-// eraseChange converts the function of Update.
+// eraseChange adapts the function that the user passes to Update, so that it takes and returns erased.Value.
 func eraseChange[V any](change func(V, bool) (V, error)) write.Change {
 	return func(current erased.Value, exists bool) (erased.Value, error) {
 		next, err := change(erased.As[V](current), exists)
@@ -141,7 +142,8 @@ func eraseChange[V any](change func(V, bool) (V, error)) write.Change {
 	}
 }
 
-// safeLoadMany also splits the loader's error by key.
+// safeLoadMany adapts Config.LoadMany, or returns nil without one. The adapter copies the keys, which the loader may
+// modify, and splits the loader's error by key.
 func (c erasedConfig) safeLoadMany() readthrough.LoadManyFunc {
 	if c.LoadMany == nil {
 		return nil

@@ -30,8 +30,8 @@ import (
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-// A Client is one node of a fleet. [Open] one per process and Redis. All caches made with [New] share its connections, its L1
-// budget and its telemetry. All methods may be called from any goroutine.
+// A Client is one node of a fleet. [Open] one per process for each Redis that the process uses. All caches made with
+// [New] share its connections, its L1 budget and its telemetry. All methods may be called from any goroutine.
 type Client struct{ core clientCore }
 
 // clientCore hides the types behind a Client from the user's compiler: see cacheCore.
@@ -67,17 +67,17 @@ type client struct {
 	verifier *audit.Verifier // nil without Options.Verify
 	hotKeys  *refresh.HotKeys
 
-	disableRetry bool // as the user has set it in Options.Redis
+	disableRetry bool // the user's Options.Redis.DisableRetry, which withDefaults overwrites
 
 	wrapping sync.Mutex
-	wrapped  *rueidisclient.Client // see Rueidis
+	wrapped  *rueidisclient.Client // the drop-in client that Rueidis returns; nil until it is first needed
 }
 
-// Open connects to Redis, verifies that the server sends invalidations, and returns once the tracking connection is live.
-// ctx bounds only Open.
+// Open connects to Redis, verifies that the server sends invalidations, and returns once the tracking connection is
+// live. ctx bounds only Open.
 //
-// If the server, a proxy or the ACL does not allow tracking, the error wraps ErrNoTracking, unless Options.Tracking is Degrade or RequireBus.
-// If the server is unreachable, the error says why, unless Options.StartWithoutRedis is set.
+// If the server, a proxy or the ACL does not allow tracking, the error wraps ErrNoTracking, unless Options.Tracking is
+// Degrade or RequireBus. If the server is unreachable, the error says why, unless Options.StartWithoutRedis is set.
 func Open(ctx context.Context, options Options) (*Client, error) { return open(ctx, options, false) }
 
 func open(ctx context.Context, options Options, dropIn bool) (*Client, error) {
@@ -90,10 +90,10 @@ func open(ctx context.Context, options Options, dropIn bool) (*Client, error) {
 		return nil, fmt.Errorf("nearcache: Open: %w", background.Cause(ctx))
 	}
 	if slices.Contains(options.Prefixes, AllKeys) {
-		options.Prefixes = []string{""} // every key begins with it
+		options.Prefixes = []string{""} // every key begins with the empty prefix
 	}
 	config := nodeConfig(options)
-	config.Servers.PromptStart = dropIn // the plain client reads during a write pause
+	config.Servers.PromptStart = dropIn // a drop-in client must start as fast as go-redis or rueidis alone
 	n, err := node.Open(ctx, config)
 	if err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func open(ctx context.Context, options Options, dropIn bool) (*Client, error) {
 	if _, err := n.Telemetry.Observe(c.observe); err != nil {
 		return nil, errors.Join(err, n.Close(ctx))
 	}
-	if !dropIn { // a drop-in client has its own warning
+	if !dropIn { // a drop-in client reads "user:*" as "user:", and has its own warning
 		for _, prefix := range options.Prefixes {
 			n.WarnOfPattern(prefix, slog.String("option", "Prefixes"))
 		}
@@ -113,13 +113,15 @@ func open(ctx context.Context, options Options, dropIn bool) (*Client, error) {
 		c.verifier = audit.NewVerifier(audit.Options(options.Verify))
 		n.Background.Start(c.verifier.Run)
 	}
-	if n.Servers.Capabilities().PushesUnreadKeys && !options.FollowReplicas { // a follower costs the primary no pushes
+	// Warn if invalidations cost the primary more than L1 saves. With FollowReplicas, the primary sends none.
+	if n.Servers.Capabilities().PushesUnreadKeys && !options.FollowReplicas {
 		n.Background.Start(func(ctx context.Context) { n.WatchPushCost(ctx, hitsAndUnheld) })
 	}
 	return c.public, nil
 }
 
-// nodeConfig is no method of Options, because the user's compiler would follow its result type: see cacheCore.
+// nodeConfig translates Options for package node. As a method of Options, it would make the user's package compile the
+// types in node.Config: see cacheCore.
 func nodeConfig(o Options) node.Config {
 	return node.Config{
 		Settings: settings.Settings{
@@ -159,21 +161,23 @@ func nodeConfig(o Options) node.Config {
 
 // Close ends the client. New calls fail with ErrClosed at once. A second call waits for the first.
 //
-// Running loads may finish until ctx ends. They are then cancelled, and give back their leases. Pending invalidations are delivered
-// until ctx ends, and get one attempt even if ctx has ended already. The error wraps that of ctx if loads were cancelled,
-// and names the invalidations that are left. So give ctx a deadline: otherwise Close logs a warning, and waits as long as Redis is down.
+// Running loads may finish until ctx ends. They are then cancelled, and give back their leases. Pending invalidations
+// are delivered until ctx ends, and get one attempt even if ctx has ended already. The error wraps the error of ctx if
+// loads were cancelled, and names the invalidations that are left. So give ctx a deadline: otherwise Close logs a
+// warning, and waits as long as Redis is down.
 //
-// Close returns at most Options.RemoteTimeout after ctx has ended, even if Redis hangs. It leaves no goroutine and no connection
-// behind, with three exceptions. A loader may ignore its context. Connections to a hung sentinel, replica or cluster node may take
-// some more seconds to close. In a cluster, goroutines of rueidis sleep for up to five seconds.
+// Close returns at most Options.RemoteTimeout after ctx has ended, even if Redis hangs. It leaves no goroutine and no
+// connection behind, with three exceptions. A loader may ignore its context. Connections to a hung sentinel, replica or
+// cluster node may take some more seconds to close. In a cluster, goroutines of rueidis sleep for up to five seconds.
 func (c *Client) Close(ctx context.Context) error { return c.core.Close(ctx) }
 
 func (c *client) Close(ctx context.Context) error { return c.node.Close(ctx) }
 
-// Fence returns once L1 has applied every write that Redis had acknowledged when Fence was called. Later reads see those writes
-// without Fresh. A fence costs two small round trips to each server, shared by all callers.
+// Fence returns once L1 has applied every write that Redis had acknowledged when Fence was called. Later reads see
+// those writes without Fresh. A fence costs two small round trips to each server, shared by all callers.
 //
-// With RequireBus it fences the bus instead, and covers the writes that had returned nil. Otherwise, without Redis it fails with ErrNoRedis.
+// With RequireBus it fences the bus instead, and covers the writes that had returned nil. Otherwise, without Redis it
+// fails with ErrNoRedis.
 func (c *Client) Fence(ctx context.Context) error { return c.core.Fence(ctx) }
 
 func (c *client) Fence(ctx context.Context) error {
@@ -183,8 +187,8 @@ func (c *client) Fence(ctx context.Context) error {
 	return c.node.Fence(ctx)
 }
 
-// MaxStaleness returns Options.MaxStaleness or its default. It returns 0 for a client that has no staleness bound: one without Redis and
-// without RequireBus.
+// MaxStaleness returns Options.MaxStaleness or its default. It returns 0 for a client without Redis and without
+// RequireBus, which has no staleness bound.
 func (c *Client) MaxStaleness() time.Duration { return c.core.MaxStaleness() }
 
 func (c *client) MaxStaleness() time.Duration {
@@ -195,13 +199,14 @@ func (c *client) MaxStaleness() time.Duration {
 }
 
 // SetBypass is [Cache.SetBypass] for the named cache. An empty name means all current and future caches of the client.
-// That includes the drop-in clients, whose name is "rueidis". They ignore BypassRedis.
-// With Options.Bus it reaches every node. A call replaces every setting that its node has received, whatever the clocks say.
+// That includes the drop-in clients, whose name is "rueidis". They ignore BypassRedis. With Options.Bus it reaches
+// every node. A call replaces every setting that its node has received, whatever the clocks say.
 //
-// A node that starts later, or that missed messages, asks the others once it has subscribed. The setting is not persisted, so
-// it is lost when the whole fleet restarts.
+// A node that starts later, or that missed messages, asks the others once it has subscribed. The setting is not
+// persisted, so it is lost when the whole fleet restarts.
 //
-// The error is ErrClosed, an error for unknown flags, or the error of the bus. In the last case this node bypasses anyway.
+// The error is ErrClosed, an error for unknown flags, or the error of the bus. In the last case this node bypasses
+// anyway.
 func (c *Client) SetBypass(ctx context.Context, cache string, b Bypass) error {
 	return c.core.SetBypass(ctx, cache, b)
 }
@@ -216,17 +221,18 @@ func (c *client) SetBypass(ctx context.Context, cache string, b Bypass) error {
 	return c.node.SetBypass(ctx, strings.Clone(cache), uint8(b))
 }
 
-// SetUntracked stops invalidations for some of Options.Prefixes on this node, and resumes them for all others. It replaces the
-// previous setting, so a call without prefixes tracks all of them.
+// SetUntracked stops invalidations for some of Options.Prefixes on this node, and resumes them for all others. It
+// replaces the previous setting, so a call without prefixes tracks all of them.
 //
-// Use it for prefixes that are written often and read rarely. Each change costs the server and every node a push, whether or not
-// the node holds the key: see CacheStats.Unheld. Reads under an untracked prefix skip L1, as with [BypassL1], and do not fill it.
+// Use it for prefixes that are written often and read rarely. Each change costs the server and every node an
+// invalidation, whether or not the node holds the key: see CacheStats.Unheld. Reads under an untracked prefix skip L1,
+// as with [BypassL1], and do not fill it.
 //
-// The tracking connections are reopened, and L1 starts empty. The node then refills the other prefixes: see [LossStats].
-// Meanwhile reads go to Redis, also under FailReads.
+// The tracking connections are reopened, and L1 starts empty. The node then refills the other prefixes: see
+// [LossStats]. Meanwhile reads go to Redis, also under FailReads.
 //
-// At least one prefix must stay tracked, and the client must not read from replicas. The error is ErrClosed, ErrNoRedis, or
-// says what is wrong. After an error nothing has changed.
+// At least one prefix must stay tracked, and the client must not read from replicas. The error is ErrClosed,
+// ErrNoRedis, or says what is wrong. After an error nothing has changed.
 func (c *Client) SetUntracked(prefixes ...string) error { return c.core.SetUntracked(prefixes...) }
 
 func (c *client) SetUntracked(prefixes ...string) error {
@@ -261,6 +267,8 @@ func (c *client) SetUntracked(prefixes ...string) error {
 	return nil
 }
 
+// init fills the hooks through which the module's other packages, such as goredis and derived, reach the unexported
+// parts of a Client.
 func init() {
 	extension.NodeOf = func(client any) *node.Node { return clientOf(client.(*Client)).node }
 	extension.OpenForDropIn = func(ctx context.Context, options any) (any, error) {

@@ -11,10 +11,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/heapsize"
 )
 
-// A Codec converts between values and what Redis stores. Redis stores the result of Encode unchanged, so any program can read it.
+// A Codec converts between values and what Redis stores. Redis normally stores the result of Encode unchanged, so any
+// program can read it. Config.Version describes the exceptions.
 //
-// Both functions are called from many goroutines at once. Decode may retain its bytes and must not modify them. If the bytes mean
-// that there is no item, as null does in JSON, Decode returns an error that matches ErrNotFound or Config.NotFound.
+// Both functions are called from many goroutines at once. Decode may retain its bytes and must not modify them. If the
+// bytes mean that there is no item, as null does in JSON, Decode returns an error that matches ErrNotFound or
+// Config.NotFound.
 type Codec[V any] struct {
 	Encode func(V) ([]byte, error)
 	Decode func([]byte) (V, error)
@@ -25,8 +27,9 @@ type Codec[V any] struct {
 // Unlike json.Marshal, it also calls a marshal method with a pointer receiver, such as that of big.Int, if a matching
 // unmarshal method exists. If V is a pointer or an interface, null in Redis means that there is no item.
 //
-// A value, an element or a map entry that is null does not decode if its type cannot be null. A null struct field counts as absent.
-// The codec also reads what other languages write: a byte-order mark, 42.0 for an integer, and times such as "2024-03-04 10:00:00+0100".
+// A value, an element or a map entry that is null does not decode if its type cannot be null. A null struct field
+// counts as absent. The codec also reads what other languages write: a byte-order mark, 42.0 for an integer, and times
+// such as "2024-03-04 10:00:00+0100".
 func JSON[V any]() Codec[V] {
 	encode, decode := valuecodec.JSON(reflect.TypeFor[V]())
 	return Codec[V]{
@@ -42,7 +45,8 @@ func JSON[V any]() Codec[V] {
 func String() Codec[string] {
 	return Codec[string]{
 		Encode: func(value string) ([]byte, error) { return []byte(value), nil },
-		Decode: func(data []byte) (string, error) { return rueidis.BinaryString(data), nil }, // nobody modifies the bytes
+		// The string can share the bytes, because nothing modifies them.
+		Decode: func(data []byte) (string, error) { return rueidis.BinaryString(data), nil },
 	}
 }
 
@@ -54,19 +58,24 @@ func Bytes() Codec[[]byte] {
 	}
 }
 
-// VersionOf returns a Config.Version that changes with the name, type or tag of any exported field of V, nested ones included.
-// The fields of an opaque protobuf message count too.
-// So a release that adds or renames a field gets its own version.
+// VersionOf returns a Config.Version that changes with the name, type or tag of any exported field of V, nested ones
+// included. The fields of an opaque protobuf message count too. So a release that adds or renames a field gets its own
+// version.
 //
-// VersionOf cannot see that the meaning of a field has changed, nor what a Codec or a method such as MarshalJSON does. A type that
-// encodes and decodes its own JSON or text, as time.Time does, counts only by its name. After such a change, append a number of your own.
+// VersionOf cannot see that the meaning of a field has changed, nor what a Codec or a method such as MarshalJSON does.
+// A type that encodes and decodes its own JSON or text, as time.Time does, counts only by its name. After such a
+// change, append a number of your own.
 //
-// Go 1.26 and Go 1.27 give the same result. So MarshalJSONTo, UnmarshalJSONFrom and AppendText do not hide a type's fields.
+// Go 1.26 and Go 1.27 give the same result. So MarshalJSONTo, UnmarshalJSONFrom and AppendText do not hide a type's
+// fields.
 func VersionOf[V any]() string { return valuecodec.VersionOf(reflect.TypeFor[V]()) }
 
-// Sized is a value, or a part of one, that knows its size in memory. Its method HeapBytes returns the bytes that it references,
-// without its own fields, and they count towards Options.MaxBytes. Other values are measured when L1 stores them, and must not be
-// modified meanwhile.
+// Sized is a value, or a part of one, that knows its size in memory. It has one method:
+//
+//	HeapBytes() int64
+//
+// HeapBytes returns the bytes that the value references, without its own fields. They count towards Options.MaxBytes.
+// Other values are measured when L1 stores them, and must not be modified meanwhile.
 type Sized = heapsize.Sized
 
 func codecOf(c erasedConfig, keys keycodec.Space, options Options) *valuecodec.Codec {
@@ -85,7 +94,7 @@ func codecOf(c erasedConfig, keys keycodec.Space, options Options) *valuecodec.C
 	}
 }
 
-// decoder returns a Decode that does not panic, and reports an absence as ErrNotFound.
+// decoder returns a Decode that does not panic, and whose error also matches ErrNotFound if it matches Config.NotFound.
 func (c erasedConfig) decoder() func([]byte) (erased.Value, error) {
 	decode := safeConvert("Decode", c.Codec.Decode)
 	if c.NotFound == nil {

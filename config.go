@@ -17,148 +17,178 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// A Config describes one cache of a client. Name and Prefix are required. The zero value of any other field means its default.
+// A Config describes one cache of a client. Most caches need only these fields:
+//
+//   - Name and Prefix, which are required.
+//   - Load, which reads an item from your database. Add LoadMany for batches.
+//   - TTL, which is how long Redis caches a value.
+//   - NotFound and NegativeTTL, for items that do not exist.
+//   - Version, if the fields of V change between releases.
+//
+// The zero value of any other field means its default. The comments say "database", but a loader may call anything. The
+// [configuration reference] lists all defaults, ranges and conflicts.
+//
+// [configuration reference]: https://github.com/go-nearcache/nearcache/blob/main/docs/configuration.md#config
 type Config[V any] struct {
 	// Name identifies the cache in errors, statistics and telemetry. Required; unique in its client.
 	Name string
 
-	// Prefix begins every Redis key of this cache. With the prefix "user:", the item "42" is the key "user:42". It must begin with
-	// one of Options.Prefixes. Required; unique in its client. If one prefix begins with another, the two caches share items: see docs/values.md.
+	// Prefix begins every Redis key of this cache. With the prefix "user:", the item "42" is the key "user:42". It must
+	// begin with one of Options.Prefixes. Required; unique in its client. If one prefix begins with another, the two
+	// caches share items. See https://github.com/go-nearcache/nearcache/blob/main/docs/values.md#prefixes
 	Prefix string
 
-	// Load reads one item from the source when neither L1 nor Redis has it. If there is none, it returns ErrNotFound or an error
-	// that wraps it. Default nil: Redis is the source, and a missing key is ErrNotFound.
+	// Load reads one item from the database when neither L1 nor Redis has it. If the item does not exist, Load returns
+	// ErrNotFound or an error that wraps it. Default nil: a key that Redis lacks is ErrNotFound.
 	//
-	// Load runs on its own goroutine. Readers share one load of a key in a process and, while Redis is available, in the fleet.
-	// A load is not repeated for being slow, but a second one may run beside it: docs/loaders.md has the contract.
+	// Load runs on its own goroutine. Readers share one load of a key in a process and, while Redis is available, in
+	// the fleet. A load is not repeated for being slow, but a hedged load may run beside it. See
+	// https://github.com/go-nearcache/nearcache/blob/main/docs/loaders.md#the-contract
 	//
-	// Load must obey its context, which ends after LoadTimeout and with the client. After all readers have left, it also ends
-	// if nothing would keep the result, or if the source has fallen behind. The context carries the values of the caller
-	// that started the load, but not its cancellation. [Previous] finds the item's previous value in it. If Load panics, the
-	// readers of the key get a PanicError.
+	// Load must obey its context, which ends after LoadTimeout and with the client. After all readers have left, the
+	// context also ends if the result could not be cached, or if the database is overloaded. The context carries the
+	// values of the caller that started the load, but not its cancellation. [Previous] finds the item's previous value
+	// in it. If Load panics, the readers of the key get a PanicError.
 	//
-	// A load may outlive its caller, as a refresh does, and never sees the values of another request. A load that takes a
-	// transaction or a framework's pooled object from its context ends with its caller instead: see docs/loaders.md.
-	// All readers of a key share the result, so the key must name the tenant.
+	// A load may outlive its caller, as a refresh does, and never sees the values of another request. A load that takes
+	// a transaction or a framework's pooled object from its context ends with its caller instead. All readers of a key
+	// share the result, so the key must name the tenant. See
+	// https://github.com/go-nearcache/nearcache/blob/main/docs/loaders.md#transactions
 	//
-	// Load may read other caches with its context. Those reads see every write that was acknowledged before the load began, at the
-	// cost of one fence. If one of them returns a stale value (see Item.Stale), the result is also stale and is not stored.
+	// Load may read other caches with its context. Those reads see every write that was acknowledged before the load
+	// began, at the cost of one fence (see [Client.Fence]). If one of those reads returns a stale value (see
+	// Item.Stale), the result is also stale and is not stored.
 	Load func(ctx context.Context, key string) (V, error)
 
-	// LoadMany reads several items from the source in one call. GetMany calls it with at most 500 distinct keys that neither L1 nor
-	// Redis has. The map holds the items that exist. If the error is nil, a key that is not in the map does not exist. Default nil:
-	// GetMany calls Load for each key, several at a time. Get uses Load, or LoadMany with one key if Load is nil.
+	// LoadMany reads several items from the database in one call. GetMany calls it with at most 500 distinct keys that
+	// neither L1 nor Redis has. The map holds the items that exist. If the error is nil, a key that is not in the map
+	// does not exist. Default nil: GetMany calls Load for each key, several at a time. Get uses Load, or LoadMany with
+	// one key if Load is nil.
 	//
-	// To fail single keys, return a [KeyError] for each, joined with errors.Join. Any other error, including one that wraps KeyErrors,
-	// applies to all other keys without a value. If it joins ErrNotFound with a failure, those keys fail and are not cached as absent.
-	// That needs a call with several keys. With one key, as in Load, a joined error counts as the reason for the absence.
-	// So if the source has failed, return that failure without ErrNotFound.
-	// An error that matches NotFound may concern only one key, and so may ErrNotFound after one of LoadMany's own reads has
-	// found no item. LoadMany is then called again for each half of the keys without a value.
-	// Values for keys that were not requested are ignored and counted. So is a value under another spelling of its key, which is
-	// also logged. Leases, timeout, context and panics are as for Load.
+	// To fail single keys, return a [KeyError] for each, joined with errors.Join. Any other error, including one that
+	// wraps KeyErrors, applies to all other keys without a value.
+	//
+	// If a call with several keys joins ErrNotFound with a failure, those keys fail and are not cached as not found.
+	// With one key, as in Load, the same error means that the item does not exist. So if the database has failed,
+	// return that failure without ErrNotFound.
+	//
+	// An error that matches NotFound may concern only one key of the batch. So may ErrNotFound, if LoadMany has read a
+	// cache and found no item. In both cases, LoadMany is called again for each half of the keys without a value.
+	//
+	// Values for keys that were not requested are ignored, and counted in CacheStats.LoadsUnasked. A value under
+	// another encoding of a requested key is ignored too, and also logged. Leases, timeout, context and panics are as
+	// for Load.
 	LoadMany func(ctx context.Context, keys []string) (map[string]V, error)
 
 	// NotFound is the program's own error for an item that does not exist, such as sql.ErrNoRows. Default nil.
 	//
-	// An error of a loader or of Codec.Decode that matches it counts as ErrNotFound, under the same rules. Every reader of an
-	// absent item then gets an error that matches both, whether the answer comes from the loader, L1 or Redis. Test it
-	// with errors.Is, not with ==. A panic matches neither. Nor does the cause of a cancellation, in any cache of the process.
+	// An error of a loader or of Codec.Decode that matches it counts as ErrNotFound, under the same rules. Every reader
+	// of an absent item then gets an error that matches both, whether the answer comes from the loader, L1 or Redis.
+	// Test it with errors.Is, not with ==. A loader's panic matches neither error. Nor does the cause of a cancelled
+	// context, in any cache of the process.
 	NotFound error
 
 	// RequestScoped keeps every load inside the call that started it. Set it if a loader uses something that ends with
-	// the request and that the library cannot see, such as a transaction in a closure for GetFunc. Default false: a load
-	// may outlive its caller.
+	// the request and that the library cannot see, such as a transaction in a closure for GetFunc. Default false: a
+	// load may outlive its caller.
 	//
-	// When a reader's context ends, the read cancels its load and waits for the loader to return. Other readers of the key
-	// then load for themselves. A reader that finds an item due waits for the refresh, unless the loader takes its
-	// transaction from the context. RefreshInvalidated only rereads Redis, Shadow skips every sample, and
-	// FailSafe.SoftTimeout does not apply to the reader that loads. A batch calls Load, Store or Remove for one key at a time.
+	// When a reader's context ends, the read cancels its load and waits for the loader to return. Other readers of the
+	// key then load for themselves. A reader that starts a refresh (RefreshAhead, StaleWhileRevalidate) waits for it,
+	// unless the loader takes its transaction from the context. RefreshInvalidated only rereads Redis, Shadow skips
+	// every sample, and FailSafe.SoftTimeout does not apply to the reader that loads. A batch calls Load, Store or
+	// Remove for one key at a time.
 	RequestScoped bool
 
-	// DetachedRefresh keeps the context values of all requests from the loads that no reader waits for: those of RefreshAhead,
-	// StaleWhileRevalidate, RefreshInvalidated and Shadow. Set it if the loader needs only its key, and takes the tenant from
-	// that key. Default false: a refresh gets the values of the reader that started it, and shares that request's pointers.
-	// Not with RequestScoped.
+	// DetachedRefresh runs background loads without the context values of any request. Those are the loads that no
+	// reader waits for: RefreshAhead, StaleWhileRevalidate, RefreshInvalidated and Shadow start them. Set it if the
+	// loader needs only its key, and takes the tenant from that key. Default false: a refresh gets the values of the
+	// reader that started it, and shares that request's pointers. Not with RequestScoped.
 	//
-	// Such a loader gets nil for every value, including loggers, baggage and transactions, and its result is used.
-	// Its span stays in the trace of the read that caused it. Refreshes with LoadMany always share batches, and none runs
+	// Such a loader gets nil for every value, including loggers, baggage and transactions, and its result is used. Its
+	// span stays in the trace of the read that caused it. Refreshes with LoadMany always share batches, and none runs
 	// inside a reader's call. Loads that a reader waits for do not change.
 	//
-	// The field cannot cover what a closure for GetFunc captures. If the loader reads a cache without the field, and that
-	// cache's loader looks up a value that the readers had, neither result is stored.
+	// The option does not affect what a closure for GetFunc captures. The loader may also read a cache without
+	// DetachedRefresh. If that cache's loader looks up a context value that the readers had, neither result is stored.
 	DetachedRefresh bool
 
-	// MaxConcurrentLoads limits how many calls of this cache's loaders run at once on this node, over all callers. Further calls wait,
+	// MaxConcurrentLoads limits how many calls of this cache's loaders run at once on this node. Further calls wait,
 	// without holding a lease, until their readers' contexts end. Reads go before refreshes. Default 0: no limit.
 	//
-	// Nested loaders cannot deadlock if they read with the loader's context, because a waiting loader lends its slot to such reads.
-	// Their time in the queue counts against the outer LoadTimeout. An abandoned call (see LoadTimeout) frees its slot, so the limit
-	// protects the source only from loaders that obey their context.
+	// Nested loaders cannot deadlock if they read with the loader's context, because a waiting loader lends its slot to
+	// such reads. Their time in the queue counts against the outer LoadTimeout. An abandoned call (see LoadTimeout)
+	// frees its slot, so the limit protects the database only from loaders that obey their context.
 	//
-	// A loader that is known to use its reader's transaction or connection takes no slot, because the calls in the
-	// slots may be waiting for that connection.
+	// A loader that is known to use its reader's transaction or connection does not count towards the limit. Otherwise
+	// it could wait for loaders that are waiting for its connection.
 	MaxConcurrentLoads int
 
-	// Entry derives an item's TTLs from its value, in place of TTL and LocalTTL. It is called after a load and a Set, and on each node
-	// that reads the item from Redis, from many goroutines. It must return the same for the same value, and must not block. Default nil.
+	// Entry derives an item's TTLs from its value, in place of TTL and LocalTTL. It is called after a load and a Set,
+	// and on each node that reads the item from Redis, from many goroutines. It must return the same for the same
+	// value, and must not block. Default nil.
 	Entry func(key string, value V) EntryOptions
 
-	// Jitter shortens each TTL in Redis by a random share, so that items stored together do not expire together. With 0.1, TTL and
-	// NegativeTTL vary between 90 % and 100 %. Default 0; less than 1.
+	// Jitter shortens each TTL in Redis by a random share, so that items stored together do not expire together. With
+	// 0.1, TTL and NegativeTTL vary between 90 % and 100 %. Default 0; less than 1.
 	Jitter float64
 
-	// Store writes one item to the source. Set, SetMany and Update call it and then write the value to Redis, so a writer cannot forget
-	// either step. Default nil: the writer changes the source and then calls Delete.
+	// Store writes one item to the database. Set, SetMany and Update call it and then write the value to Redis, so a
+	// writer cannot forget either step. Default nil: the writer changes the database and then calls Delete.
 	//
 	// If V is a pointer, readers also get what Store writes into the value, such as an ID or UpdatedAt.
 	//
-	// While Store runs, the key holds a lease. Readers on all nodes that miss L1 wait for it, and no load of the old item is stored.
-	// If Store fails, the key is deleted, because the state of the source is unknown. If Redis does not answer, Store is not called.
-	// Store must not read the same key through the cache. Its context is the caller's, limited by LoadTimeout. A panic is returned as a PanicError.
+	// While Store runs, the key holds a lease. Readers on all nodes that miss L1 wait for it, and no load of the old
+	// item is stored. If Store fails, the key is deleted, because the state of the database is unknown. If Redis does
+	// not answer, Store is not called. Store must not read the same key through the cache. Its context is the caller's,
+	// limited by LoadTimeout. A panic is returned as a PanicError.
 	Store func(ctx context.Context, key string, value V) error
 
-	// Remove deletes one item from the source. Delete and DeleteMany call it, and then delete the key in Redis even if it failed.
-	// Removing a missing item must succeed. Context and panics are as for Store. Default nil.
+	// Remove deletes one item from the database. Delete and DeleteMany call it, and then delete the key in Redis even
+	// if it failed. Removing a missing item must succeed. Context and panics are as for Store. Default nil.
 	Remove func(ctx context.Context, key string) error
 
-	// SourceLag is how far Load and LoadMany may lag behind the source, for example on a database replica. A load within this time
-	// after an invalidation may return the old state. Its readers get the result, but no node that has seen the invalidation stores it,
-	// in Redis or in L1. Default 0: the loader sees every committed change; up to 10 minutes. Not with NewTagged.
+	// SourceLag is how far Load and LoadMany may lag behind the database, for example on a replica. A load within this
+	// time after an invalidation may return the old state. Its readers get the result, but no node that has seen the
+	// invalidation stores it, in Redis or in L1. Default 0: the loader sees every committed change; up to 10 minutes.
+	// Not with NewTagged.
 	SourceLag time.Duration
 
-	// RefreshAhead reloads an item in the background when it is read with less than this share of its TTL left. So nobody waits for an
-	// item that is read constantly. With 0.2 and a TTL of 10 minutes, that is in the last 2 minutes. Default 0: off; less than 1.
+	// RefreshAhead reloads an item in the background when it is read with less than this share of its TTL left. So
+	// nobody waits for an item that is read constantly. With 0.2 and a TTL of 10 minutes, that is in the last 2
+	// minutes. Default 0: off; less than 1.
 	//
-	// The share applies to the item's own TTL, whether that comes from TTL, Jitter, Entry or a write's option. A node that did not store
-	// the item takes its remaining TTL at the first fetch for that.
+	// The share applies to the item's own TTL, whether that comes from TTL, Jitter, Entry or a write's option. A node
+	// that did not store the item uses the TTL that remained when it first fetched the item.
 	//
-	// One node loads for the fleet. Meanwhile all nodes serve the current value, which is as coherent as before. The result is stored
-	// only if nobody has written the key since. Items that become due together are loaded with LoadMany, if it is set and their readers
-	// agree on the context values that it reads: see DetachedRefresh. At most 16 refreshes run at a time. After a failed refresh,
-	// no node tries the next one for LoadTimeout plus Options.RemoteTimeout. The cost is loads of items that may never be read again.
+	// One node loads for the fleet. Meanwhile all nodes serve the current value, which is as coherent as before. The
+	// result is stored only if nobody has written the key since. Items that become due together are loaded with
+	// LoadMany, if it is set and their readers agree on the context values that it reads: see DetachedRefresh. At most
+	// 16 refreshes run at a time. After a failed refresh, no node tries the next one for LoadTimeout plus
+	// Options.RemoteTimeout. The cost is loads of items that may never be read again.
 	RefreshAhead float64
 
-	// StaleWhileRevalidate keeps an item for up to this long past its TTL, in Redis and in L1, as in RFC 5861. A read in that time
-	// gets the value, and makes one node of the fleet reload it in the background. Default 0: off; from 1 ms. It excludes
-	// RefreshAhead, which does the same within the TTL.
+	// StaleWhileRevalidate keeps an item for up to this long past its TTL, in Redis and in L1, as in RFC 5861. A read
+	// in that time gets the value, and makes one node of the fleet reload it in the background. Default 0: off; from
+	// 1 ms. It excludes RefreshAhead, which does the same within the TTL.
 	//
-	// The value is as coherent as any other: a write or a deletion invalidates it, and the bounds of reads hold. Only a change without
-	// an invalidation is seen that much later. Item.Revalidating identifies such values. The time is added to every TTL, including
-	// those of Entry and TTL(d), so use RefreshAhead for values that must not outlive their expiry. An item that the source no longer has is deleted.
+	// The value is as coherent as any other: a write or a deletion invalidates it, and MaxStaleness and Fresh hold.
+	// Only a change without an invalidation is seen later than without this option. Item.Revalidating identifies such
+	// values. The time is added to every TTL, including those of Entry and TTL(d), so use RefreshAhead for values that
+	// must not outlive their expiry. An item that the database no longer has is deleted.
 	StaleWhileRevalidate time.Duration
 
-	// RefreshInvalidated makes this node reread its hot items in the background after another writer has invalidated them. So the next
-	// reader finds them in L1. The number limits such reads per second. Default 0: off; up to 10,000.
+	// RefreshInvalidated is how many hot items per second this node may reread in the background after other writers
+	// invalidate them. So the next reader finds those items in L1. Default 0: off; up to 10,000.
 	//
-	// An item is hot if it was in a sample of one in 64 hits during the last 10 seconds. The keys of hot items take up to a sixteenth
-	// of Options.MaxBytes; beyond that, the most recently sampled ones stay. Each node rereads for itself, after a random
-	// delay of up to 50 ms. The lease lets one node call the loader; without Redis each does. If a second brings more invalidations of
-	// hot items than the limit, as a bulk update does, rereading stops until a second stays within it. CacheStats.RefreshesRefused
-	// counts those. The cost is reads and loads of items that may never be read again.
+	// An item is hot if it was in a sample of one in 64 hits during the last 10 seconds. The keys of hot items take up
+	// to a sixteenth of Options.MaxBytes; beyond that, the most recently sampled ones stay. Each node rereads for
+	// itself, after a random delay of up to 50 ms. The lease lets one node call the loader; without Redis each does. A
+	// bulk update may invalidate more hot items in one second than the limit allows. Rereading then stops until the
+	// rate is within the limit for a second. CacheStats.RefreshesRefused counts the skipped reads. The cost is reads
+	// and loads of items that may never be read again.
 	//
-	// A loader that looks up a value of its reader's context, such as the tenant or a logger, is left to the next reader,
-	// unless DetachedRefresh is set.
+	// If the loader looks up a value of its reader's context, such as the tenant or a logger, the node only rereads
+	// Redis. The next reader calls the loader. DetachedRefresh lifts that restriction.
 	RefreshInvalidated int
 
 	// Shadow compares a sample of hits with what the loader returns. Default: off.
@@ -167,12 +197,14 @@ type Config[V any] struct {
 	// FailSafe serves the last good value when a load fails or is slow. Default: off.
 	FailSafe FailSafe
 
-	// Clone copies a value deeply enough that a reader may modify what Get, GetItem and GetMany return. It runs on every read, hits
-	// included. Default nil: all readers of a node share one value, and none may modify what it points to.
+	// Clone copies a value deeply enough that a reader may modify what Get, GetItem and GetMany return. It runs on
+	// every read, hits included. Default nil: all readers of a node share one value, and none may modify what it points
+	// to.
 	Clone func(V) V
 
-	// MaxValueBytes limits the encoded value. Set, SetMany and Update reject a longer one with ErrInvalidValue. A longer loaded value
-	// goes to its readers and is not stored. A longer value in Redis is not stored in L1. Default 0: the 512 MB of Redis.
+	// MaxValueBytes limits the size of an encoded value. Set, SetMany and Update reject a longer one with
+	// ErrInvalidValue. A longer loaded value goes to its readers and is not stored. A longer value in Redis is not
+	// stored in L1. Default 0: the 512 MB of Redis.
 	MaxValueBytes int
 
 	// TTL is how long Redis keeps a value after Set or a load. Default 10 minutes; from 1 ms to 10 years.
@@ -181,56 +213,73 @@ type Config[V any] struct {
 	// LocalTTL limits how long L1 keeps a value. The remaining TTL in Redis also limits it. Default TTL.
 	LocalTTL time.Duration
 
-	// NegativeTTL is how long Redis and L1 remember that the loader found nothing. Without a loader, it is how long L1 remembers that
-	// Redis holds nothing. A write of the key ends either. Default 0: not at all.
+	// NegativeTTL is how long Redis and L1 remember that the loader found nothing. Without a loader, it is how long L1
+	// remembers that Redis holds nothing. A write of the key ends either. Default 0: not-found results are not cached.
 	// With RequireKeyTracking and without a loader, L1 remembers it for at most Options.MaxStaleness.
 	NegativeTTL time.Duration
 
-	// LoadTimeout ends the context of a load. Default 5 s. If a node dies during a load, Update and readers without a loader
-	// wait for up to LoadTimeout plus Options.RemoteTimeout. Other readers load for themselves: see docs/loaders.md.
+	// LoadTimeout ends the context of a load. Default 5 s. If a node dies during a load, Update and readers without a
+	// loader wait for up to LoadTimeout plus Options.RemoteTimeout. Other readers load for themselves. See
+	// https://github.com/go-nearcache/nearcache/blob/main/docs/loaders.md#hedged-loads
 	//
-	// A call that has not returned shortly afterwards (a tenth of LoadTimeout, at most 100 ms) is abandoned. Its readers get an error that
-	// wraps context.DeadlineExceeded, its result is discarded, and the key can be loaded again. While 1000 abandoned calls of a cache are
-	// still running, further loads fail at once.
+	// A call that has not returned shortly afterwards (a tenth of LoadTimeout, at most 100 ms) is abandoned. Its
+	// readers get an error that wraps context.DeadlineExceeded, its result is discarded, and the key can be loaded
+	// again. While 1000 abandoned calls of a cache are still running, further loads fail at once.
 	LoadTimeout time.Duration
 
 	// Codec converts between values and what Redis stores. Default JSON.
 	Codec Codec[V]
 
-	// Version names the format of the values that this program stores. Change it in each release that changes the fields of V, their
-	// meaning or the Codec. A value of another version is then never decoded. [VersionOf] derives a version from the type.
-	// Default "": values are stored plain, as other programs expect them. Up to 64 bytes.
+	// Version names the format of the values that this program stores. Change it in each release that changes the
+	// fields of V, their meaning or the Codec. A value of another version is then never decoded. [VersionOf] derives a
+	// version from the type. Default "": no header, unless the key also holds another version or JSON that does not fit
+	// V. Up to 64 bytes.
 	//
-	// During a rollout, caches of several versions run side by side. An item has one Redis key, which holds each version that was
-	// loaded. So a write, a deletion and a tag reach all versions.
+	// During a rollout, caches of several versions run side by side. An item has one Redis key, which holds each
+	// version that was loaded. So a write, a deletion and a tag reach all versions. Other programs cannot parse that
+	// format. Unless NoMarkers is set, a cache without Version writes it too, to store a loaded value beside JSON that
+	// does not fit V. See
+	// https://github.com/go-nearcache/nearcache/blob/main/docs/values.md#other-programs-and-languages
 	Version string
 
-	// NoMarkers makes the cache write nothing but encoded values into its items' keys. Set it while code without this library
-	// reads them, such as the previous release during a rollout. That code would take a lease or an absence marker for a value.
-	// Default false. Nodes with and without it run side by side, and docs/cache-aside.md has the steps.
+	// NoMarkers makes the cache write nothing but encoded values into its items' keys. Set it while code without this
+	// library reads them, such as the previous release during a rollout. That code would take a lease or a not-found
+	// marker for a value. Default false. Nodes with and without it run side by side, as in
+	// https://github.com/go-nearcache/nearcache/blob/main/docs/adopting.md#the-rollout
 	//
-	// A load takes no lease, and never replaces another writer's value. The staleness bound, Fresh and read-your-writes hold.
-	// While any node has the option, two things are lost. Each node loads for itself, and only its own readers share the load.
-	// And a load that began before another node's or program's deletion may store the old value after it, as in cache-aside.
-	// Redis then serves that value until the next write or its TTL.
+	// A load takes no lease, and never replaces another writer's value. The staleness bound, Fresh and read-your-writes
+	// hold. While any node has the option, two things are lost. Each node loads for itself, and only its own readers
+	// share the load. And a load that began before another node's or program's deletion may store the old value after
+	// it, as in cache-aside. Redis then serves that value until the next write or its TTL.
 	//
-	// With NegativeTTL, Redis gets no absence, and L1 reuses one for at most Options.MaxStaleness. Version, Store, SourceLag,
-	// RefreshAhead, StaleWhileRevalidate and NewTagged need markers or headers, so they are refused.
+	// With NegativeTTL, Redis gets no not-found result, and L1 reuses such a result for at most Options.MaxStaleness.
+	// Version, Store, SourceLag, RefreshAhead, StaleWhileRevalidate and NewTagged need markers or headers, so they are
+	// refused.
 	NoMarkers bool
 }
 
 // EntryOptions are what Config.Entry decides for one item. A zero field means the value in Config, not "no time left".
-// So use [Until] or [For] for a value that knows its own expiry, such as a token. StaleWhileRevalidate and FailSafe still serve it past that expiry.
+// So use [Until] or [For] for a value that knows its own expiry, such as a token. StaleWhileRevalidate and FailSafe
+// still serve it past that expiry.
 type EntryOptions struct {
-	TTL      time.Duration // in Redis; 0: Config.TTL with Config.Jitter; negative or below 1 ms: like NoStore; at most 10 years
-	LocalTTL time.Duration // in L1, also limited by the remaining TTL in Redis; 0: Config.LocalTTL; negative: not in L1
-	NoStore  bool          // a loaded value goes to its readers and is not stored; Set deletes the key
+	// TTL is how long Redis caches the value, up to 10 years. 0 means Config.TTL with Config.Jitter. Any other TTL
+	// below 1 ms acts like NoStore.
+	TTL time.Duration
+
+	// LocalTTL is how long L1 caches the value. The remaining TTL in Redis also limits it. 0 means Config.LocalTTL, and
+	// a negative duration keeps the value out of L1.
+	LocalTTL time.Duration
+
+	// NoStore gives a loaded value to its readers without storing it. Set deletes the key instead of writing the value.
+	NoStore bool
 }
 
-// For returns the options of a value that expires after d. If no time is left, 0 included, the value goes to its readers and is not stored.
+// For returns the options of a value that expires after d. If no time is left, 0 included, the value goes to its
+// readers and is not stored.
 //
-// Redis may still hold an expired value, for example from a release that gave it a longer TTL. A read with a loader treats
-// that value as a miss, once StaleWhileRevalidate has passed too. The options of an expired value have both NoStore and a negative TTL.
+// Redis may still hold an expired value, for example from a release that gave it a longer TTL. A read with a loader
+// treats that value as a miss, once StaleWhileRevalidate has passed too. The options of an expired value have both
+// NoStore and a negative TTL.
 func For(d time.Duration) EntryOptions {
 	if d < expiry.MinTTL {
 		return EntryOptions{TTL: min(d, -1), NoStore: true}
@@ -246,57 +295,66 @@ func Until(end time.Time) EntryOptions {
 	return For(time.Until(end))
 }
 
-// FailSafe trades freshness for availability. A node remembers the last good value of each item that it has read, beyond the item's
-// expiry. It returns that value when Redis lacks the item and the loader fails or is slow, or when Redis fails and there is no loader.
+// FailSafe trades freshness for availability. A node remembers the last good value of each item that it has read,
+// beyond the item's expiry. It returns that value when Redis lacks the item and the loader fails or is slow, or when
+// Redis fails and there is no loader.
 //
-// Options.MaxStaleness does not bound such a value: it may be as old as its TTL and MaxAge allow. So a read with Fresh or MaxStaleness
-// never gets one. Cache.GetItem identifies it, and CacheStats.FailSafe counts it. A value is dropped when this node writes or deletes
-// the item, when Client.Forget or another node with FailSafe deletes it, and when the loader finds no item.
+// Options.MaxStaleness does not bound such a value: it may be as old as its TTL and MaxAge allow. So a read with Fresh
+// or MaxStaleness never gets one. Cache.GetItem identifies it, and CacheStats.FailSafe counts it. A value is dropped
+// when this node writes or deletes the item, when Client.Forget or another node with FailSafe deletes it, and when the
+// loader finds no item.
 //
-// Remembered values count towards Options.MaxBytes, so L1 holds fewer items. A full L1 keeps those of the items that are read most.
+// Remembered values count towards Options.MaxBytes, so L1 holds fewer items. A full L1 keeps those of the items that
+// are read most.
 type FailSafe struct {
-	// MaxAge is how long after its expiry in L1 a value may still be returned. Default 0: FailSafe is off. Up to 10 years.
+	// MaxAge is how long after its expiry in L1 a value may still be returned. Default 0: FailSafe is off. Up to 10
+	// years.
 	MaxAge time.Duration
 
-	// SoftTimeout is how long a read waits, for Redis or the loader, before it returns the last good value. A running load continues, and its
-	// result serves later reads. Queued loads start only until the read's context ends.
-	// Default 0: a read waits until the load ends. Less than Config.LoadTimeout. With or without it, a read
-	// returns the last good value shortly before the deadline of its context. That alone applies to reads with NoStore or BypassRedis.
+	// SoftTimeout is how long a read waits, for Redis or the loader, before it returns the last good value. A running
+	// load continues, and its result serves later reads. Queued loads start only until the read's context ends. Default
+	// 0: a read waits until the load ends. Less than Config.LoadTimeout. With or without it, a read returns the last
+	// good value shortly before the deadline of its context. Reads with NoStore or BypassRedis ignore SoftTimeout, and
+	// use only that deadline.
 	SoftTimeout time.Duration
 
-	// RetryAfter is how long after a failure this node does not call the loader for that key. Meanwhile reads get the last good value,
-	// or the failure if they use Fresh, MaxStaleness or BypassL1. Redis is still read. With RequireKeyTracking, the pause
-	// does not apply while Redis cannot confirm the value. Default 0: every read tries.
+	// RetryAfter is how long after a failure this node does not call the loader for that key. Meanwhile reads get the
+	// last good value, or the failure if they use Fresh, MaxStaleness or BypassL1. Redis is still read. With
+	// RequireKeyTracking, the pause does not apply while Redis cannot confirm the value. Default 0: every read tries.
 	//
-	// A timeout after the deadline of the reader that started the load may be that reader's own. It starts the pause only if
-	// the key's previous load has failed too, and reads with Fresh, MaxStaleness or BypassL1 still call the loader.
+	// A load may time out merely because the reader that started it had a short deadline. So a timeout after that
+	// deadline starts the pause only if the key's previous load has failed too, and reads with Fresh, MaxStaleness or
+	// BypassL1 still call the loader.
 	RetryAfter time.Duration
 }
 
 // DefaultShadowPerSecond is the default of Shadow.MaxPerSecond.
 const DefaultShadowPerSecond = 10
 
-// Shadow compares a sample of hits with the loader in the background, and counts the results in CacheStats.Shadow. It stores and
-// evicts nothing. It finds what Options.Verify cannot: writers that change the source without an invalidation.
+// Shadow compares a sample of hits with the loader in the background, and counts the results in CacheStats.Shadow. It
+// stores and evicts nothing. It finds what Options.Verify cannot: writers that change the database without an
+// invalidation.
 //
-// A difference counts if L1 would still serve the value after a fence. A writer between its commit and its Set or Delete also causes
-// one. So a few differences are normal, while differences that persist without writes are a fault.
+// A difference counts if L1 would still serve the value after [Client.Fence]. A sample between a writer's commit and
+// its Set or Delete also differs. So a few differences are normal, while differences that persist without writes are a
+// fault.
 //
-// Values are compared through the codec, also without Redis. So a change in a field that the codec leaves out is not found.
+// Values are compared through the codec, also without Redis. So a change in a field that the codec leaves out is not
+// found.
 type Shadow struct {
 	// SampleRate is the share of hits that is compared, from 0 to 1. Default 0: none.
 	SampleRate float64
 
-	// MaxPerSecond limits the comparisons. Each is a call of the loader, and one runs at a time. Further samples are skipped.
-	// Default 10; from 1 to 1000.
+	// MaxPerSecond limits the comparisons per second. Each is a call of the loader, and one runs at a time. Further
+	// samples are skipped. Default 10; from 1 to 1000.
 	MaxPerSecond int
 
 	// LogKeys adds the key that differs to the log line. Default: no key is logged.
 	LogKeys bool
 }
 
-// LoadFromGetter adapts a function in the shape of groupcache's Getter, which passes its value to a sink, to Config.Load.
-// The second argument makes a sink that stores the value in a byte slice:
+// LoadFromGetter adapts a function in the shape of groupcache's Getter, which passes its value to a sink, to
+// Config.Load. The second argument makes a sink that stores the value in a byte slice:
 //
 //	Load: nearcache.LoadFromGetter(getter.Get, groupcache.AllocatingByteSliceSink),
 //	Codec: nearcache.Bytes(),
@@ -317,13 +375,14 @@ func LoadFromGetter[Sink any](
 	}
 }
 
-// An erasedConfig is a Config whose functions take and return erased values. Its Load and Clone are unused.
+// An erasedConfig is a Config without its type parameter: its functions take and return erased.Value in place of V. Its
+// Load and Clone are unused.
 type erasedConfig struct {
 	Config[erased.Value]
 	loader    readthrough.Loader // nil without Config.Load
 	valueType reflect.Type
 	values    readthrough.ValueType
-	isJSON    bool // withDefaults has set the Codec
+	isJSON    bool // the user gave no Codec, so withDefaults has set JSON
 }
 
 func (c erasedConfig) withDefaults() erasedConfig {

@@ -19,13 +19,13 @@
 //	...
 //	user, err := users.Get(ctx, "42")
 //
-// [Cache.Get] reads from L1, else from Redis, else from your loader. Readers on all nodes share one load of a key. [Cache.Set],
-// [Cache.Update] and [Cache.Delete] invalidate the item on every node. So does any other program that writes the key, because Redis holds
-// exactly what the [Codec] wrote. The default codec is JSON.
+// [Cache.Get] reads from L1, else from Redis, else from your loader. Readers on all nodes share one load of a key.
+// [Cache.Set], [Cache.Update] and [Cache.Delete] invalidate the item on every node. So does any other program that
+// writes or deletes the key. Values are stored as JSON, unless you set another [Codec].
 //
 // Further features:
 //
-//   - [Cache.GetMany] with Config.LoadMany reads many items, with one query for the missing ones.
+//   - [Cache.GetMany] with Config.LoadMany reads many items, with one query for the uncached items.
 //   - [NewKeyed] takes typed keys, such as a number or a tenant and a number.
 //   - [NewTagged] invalidates groups of items, such as all of one tenant, with one call.
 //   - [Fresh] and [MaxStaleness] set the staleness bound of one read.
@@ -33,34 +33,47 @@
 //   - Package session lets a user read their own writes on every node.
 //   - Options.Bus keeps caches coherent by messages, without Redis.
 //   - Package embedded replaces Redis for a service that runs as one process.
-//   - Config.NoMarkers and Config.NotFound let a service replace its own cache code: see docs/cache-aside.md.
+//   - Config.NoMarkers and Config.NotFound let a service replace its own cache code: see [replacing cache-aside].
 //   - [Client.Health], [Client.Stats] and [Cache.Explain] show what a node does, and why.
 //   - Package nearcachetest runs tests without a server.
 //
-// The README has a complete program. docs/guide.md explains the everyday features, and docs/operations.md is
-// for operators.
+// The [README] has a complete program. The [guide] explains the everyday features, and the [operations manual] is for
+// operators.
+//
+// # Names that look alike
+//
+//   - [BypassL1] is a read option: the read asks Redis, whatever L1 holds.
+//   - [BypassLocal] is the default of Options.OnDisconnect: reads ask Redis while the tracking connection is down.
+//   - [NoLocal] is a value of Options.DegradedTTL: L1 is off while the server cannot track keys.
+//   - [Cache.Delete] and [Cache.Invalidate] take item keys, such as "42". Only Delete also calls Config.Remove.
+//   - [Client.Invalidate] and [Client.Forget] take Redis keys, such as "user:42". Forget also erases leftover copies.
+//   - [Cache.Clear] and [Client.InvalidatePrefix] delete every Redis key under a prefix.
+//   - [Client.Flush] only clears L1. The values stay in Redis.
+//
+// The guide compares all calls for [removing items].
 //
 // # Guarantees
 //
-// Redis pushes each change of a key under Options.Prefixes to every node (CLIENT TRACKING in BCAST mode, over RESP3), which evicts
-// the key from L1.
+// When a key under Options.Prefixes changes, Redis sends an invalidation to every node (CLIENT TRACKING in BCAST mode,
+// over RESP3). Each node then evicts the key from L1.
 //
 //   - No read returns a value that was overwritten more than Options.MaxStaleness before the read began. That also
 //     holds with half-open connections, frozen servers and stopped processes.
 //   - A node reads its own writes at once. A read with [Fresh], or after [Client.Fence], sees every node's writes.
-//   - A slow load never overwrites a newer write, and a node's plain reads of a key never go back in time.
+//   - A slow load never overwrites a newer write, and a node's default reads of a key never go back in time.
 //
-// That is the default mode. [RequireKeyTracking] keeps the guarantees with fewer pushes, for large fleets.
-// [RequireBus] keeps the guarantees without tracking, for writes through this library.
-// [Degrade], [ServeStale], Config.FailSafe, Config.NoMarkers and Options.Bus alone weaken some of them.
+// That is the default mode. [RequireKeyTracking] keeps the guarantees with fewer invalidations, for large fleets.
+// [RequireBus] keeps the guarantees without tracking, for writes through this library. [Degrade], [ServeStale],
+// Config.FailSafe, Config.NoMarkers and Options.Bus alone weaken some of them.
 //
-// docs/guarantees.md has all eight guarantees, and lists their main exclusions, such as a commit without an
-// invalidation. docs/limits.md has the rare ones, and docs/coherence.md has the proofs.
+// The manual states [all guarantees] and their main exclusions, such as a commit without an invalidation. The design
+// notes have the [rare limits] and the [proofs].
 //
 // # Markers in Redis
 //
-// While a load runs, the key holds a marker that starts with a zero byte and "nearcache". It also holds one for Config.NegativeTTL after
-// a load that found nothing. Programs that read the keys directly should treat such a value as a miss. If they cannot, set Config.NoMarkers.
+// While a load runs, the key holds a marker that starts with a zero byte and "nearcache". The key also holds a marker
+// for Config.NegativeTTL after a load that found nothing. Programs that read the keys directly should treat such a
+// value as a miss. If they cannot, set Config.NoMarkers. The manual lists all [stored formats].
 //
 // # Concurrency
 //
@@ -69,9 +82,21 @@
 //
 // # Callbacks
 //
-// A function that you pass to a client or a cache may panic, call runtime.Goexit, or return a nil pointer as an error. The process
-// continues, and the key stays readable. If a function that loads, stores or removes panics, its callers get a [PanicError].
+// A function that you pass to a client or a cache may panic, call runtime.Goexit, or return a nil pointer as an error.
+// The process continues, and the key stays readable. If a function that loads, stores or removes panics, its callers
+// get a [PanicError].
 //
-// Some functions run on their caller's goroutine and may panic into it: Config.Clone, the function of Update, the tags function of
-// NewTagged, BulkOptions.Progress, and the iterator of Warm. When they run in the background, the panic is logged.
+// Some functions run on their caller's goroutine and may panic into it: Config.Clone, the function of Update, the tags
+// function of NewTagged, BulkOptions.Progress, and the iterator of Warm. When they run in the background, the panic is
+// logged.
+//
+// [replacing cache-aside]: https://github.com/go-nearcache/nearcache/blob/main/docs/adopting.md#replacing-cache-aside
+// [README]: https://github.com/go-nearcache/nearcache/blob/main/README.md
+// [guide]: https://github.com/go-nearcache/nearcache/blob/main/docs/guide.md
+// [operations manual]: https://github.com/go-nearcache/nearcache/blob/main/docs/operations.md
+// [removing items]: https://github.com/go-nearcache/nearcache/blob/main/docs/guide.md#removing-items
+// [all guarantees]: https://github.com/go-nearcache/nearcache/blob/main/docs/guarantees.md
+// [rare limits]: https://github.com/go-nearcache/nearcache/blob/main/docs/design/limits.md
+// [proofs]: https://github.com/go-nearcache/nearcache/blob/main/docs/design/coherence.md
+// [stored formats]: https://github.com/go-nearcache/nearcache/blob/main/docs/values.md#other-programs-and-languages
 package nearcache

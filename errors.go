@@ -13,52 +13,58 @@ import (
 )
 
 var (
-	// ErrNotFound means that there is no such item. A loader returns it, or an error that wraps it, when its source has nothing
-	// under the key, and Get passes it on. Without a loader, Get returns it for a key that Redis does not hold.
-	// Config.NotFound adds the program's own error.
+	// ErrNotFound means that there is no such item. A loader returns it, or an error that wraps it, when the database
+	// has nothing under the key, and Get passes it on. Without a loader, Get returns it for a key that Redis does not
+	// hold. Config.NotFound adds the program's own error.
 	ErrNotFound = errs.ErrNotFound
 
-	// ErrClosed is returned by every call on a closed client and on its caches. The errors of a cache that was closed alone also match it.
+	// ErrClosed is returned by every call on a closed client and on its caches. The errors of a cache that was closed
+	// alone also match it.
 	ErrClosed = errs.ErrClosed
 
-	// ErrNoTracking means that the server, a proxy or the ACL does not allow invalidation tracking. The error that wraps it names
-	// the failed command and the remedy.
+	// ErrNoTracking means that the server, a proxy or the ACL does not allow invalidation tracking. The error that
+	// wraps it names the failed command and the remedy.
 	ErrNoTracking = tracking.ErrNoTracking
 
 	// ErrDisconnected means that the tracking connection is down. Reads return it under FailReads, and the error of
 	// [Client.Fence] matches it. Under ServeStale it is the Reason of an Item.
 	ErrDisconnected = errs.ErrDisconnected
 
-	// ErrUnavailable means that Redis did not answer and that the cache has no loader to answer instead. The error that wraps it has the reason.
-	// The errors of [Open] and [Client.Fence] match it too, if a later call may succeed. So do those of Set, SetMany, Touch
-	// and Clear during an outage.
+	// ErrUnavailable means that Redis did not answer and that the cache has no loader to answer instead. The error that
+	// wraps it has the reason. The errors of [Open] and [Client.Fence] match it too, if a later call may succeed. So do
+	// those of Set, SetMany, Touch and Clear during an outage.
 	ErrUnavailable = errs.ErrUnavailable
 
-	// ErrNoRedis is returned on a client without Redis (Options.Bus) by calls that need it, such as [Client.Fence] and [Client.Rueidis].
+	// ErrNoRedis is returned on a client without Redis (Options.Bus) by calls that need it, such as [Client.Fence] and
+	// [Client.Rueidis].
 	ErrNoRedis = errs.ErrNoRedis
 
 	// ErrConflict is returned by Update when another writer came first on every try.
 	ErrConflict = errs.ErrConflict
 
-	// ErrInvalidKey is returned for the empty key, which would equal the prefix. It is also returned for a key that, together with its prefix,
-	// exceeds 512 MB or contains the bytes "\x00nearcache\x00". These mark the library's own keys.
+	// ErrInvalidKey is returned for the empty key, which would equal the prefix. It is also returned for a key that,
+	// together with its prefix, exceeds 512 MB or contains the bytes "\x00nearcache\x00". These mark the library's own
+	// keys.
 	ErrInvalidKey = errs.ErrInvalidKey
 
-	// ErrInvalidValue is returned by a write whose encoded value exceeds 512 MB or Config.MaxValueBytes, or begins with the bytes
-	// that this package reserves for its markers. A read returns it if the loader returned a nil pointer and no error.
+	// ErrInvalidValue is returned by a write whose encoded value exceeds 512 MB or Config.MaxValueBytes, or begins with
+	// the bytes that this package reserves for its markers. A read returns it if the loader returned a nil pointer and
+	// no error.
 	ErrInvalidValue = errs.ErrInvalidValue
 
-	// ErrPending means that Redis has not accepted an invalidation yet. The client queues it, and delivers it as soon as Redis
-	// answers and before this node reads the key again. You need not repeat it unless the process ends first: Client.Close reports what is left.
-	// If the queue is full and an invalidation of the call is lost, the error says so and does not match ErrPending.
+	// ErrPending means that Redis has not accepted an invalidation yet. The client queues it, and delivers it as soon
+	// as Redis answers and before this node reads the key again. You need not repeat it unless the process ends first:
+	// Client.Close reports what is left. If the queue is full and an invalidation of the call is lost, the error says
+	// so and does not match ErrPending.
 	//
-	// With RequireBus, or without Redis, it may also mean that the bus has not accepted a write's announcement. Redis may then hold the write, so do not repeat an Update.
+	// With RequireBus, or without Redis, it may also mean that the bus has not accepted a write's announcement. Redis
+	// may then hold the write, so do not repeat an Update.
 	ErrPending = errs.ErrPending
 
-	// ErrLoadCycle is returned by a read inside a loader that would wait for that same loader. That happens when a loader reads
-	// its own key, or when two items need each other, also through other caches of this process. For LoadMany, each key of the
-	// call is its own key. It is detected if the read uses the loader's context. The error that wraps it names the loader.
-	// The same applies to Compute in package derived.
+	// ErrLoadCycle is returned by a read inside a loader that would wait for that same loader. That happens when a
+	// loader reads its own key, or when two items need each other, also through other caches of this process. For
+	// LoadMany, each key of the call is its own key. The cycle is detected if the read uses the loader's context. The
+	// error that wraps it names the loader. The same applies to Compute in package derived.
 	ErrLoadCycle = errs.ErrLoadCycle
 )
 
@@ -74,14 +80,16 @@ func (e *WrongTypeError) Error() string {
 		e.Key, e.Type)
 }
 
-// A PanicError is what the readers of a key get when its loader panicked or exited its goroutine. The process continues.
-// Config.Store, Remove and Entry, and Compute in package derived, fail in the same way. The text names the function.
+// A PanicError is what the readers of a key get when its loader panicked or exited its goroutine. The process
+// continues. Config.Store, Remove and Entry, and Compute in package derived, fail in the same way. The text names the
+// function.
 type PanicError struct {
 	Value any    // the argument of panic; nil if the function called runtime.Goexit
 	Stack []byte // of the function's goroutine; a last line names the function
 }
 
-// functionLine begins the last line of PanicError.Stack. A field for the name would break unkeyed literals.
+// functionLine begins the last line of PanicError.Stack. The function's name follows it. PanicError has no field for
+// the name, because a new field would break users' unkeyed struct literals.
 const functionLine = "nearcache called "
 
 func (e *PanicError) Error() string {
@@ -95,7 +103,8 @@ func (e *PanicError) Error() string {
 	return fmt.Sprintf("nearcache: %s panicked: %v", function, e.Value)
 }
 
-// Unwrap returns the value of the panic if it is an error. A panic never matches ErrNotFound, because it proves no absence.
+// Unwrap returns the value of the panic if it is an error. The result never matches ErrNotFound, because a panic does
+// not show that the item is missing.
 func (e *PanicError) Unwrap() error {
 	err, _ := e.Value.(error)
 	if errors.Is(err, ErrNotFound) {
@@ -116,10 +125,11 @@ func (e *KeyError) Error() string { return fmt.Sprintf("nearcache: key %.100q: %
 // Unwrap returns the failure without its key.
 func (e *KeyError) Unwrap() error { return e.Err }
 
-// keyErrors joins KeyErrors as errors.Join would, but with a short text: a hundred thousand keys may fail, and somebody will log that.
+// keyErrors joins KeyErrors as errors.Join would, but with a short text: a hundred thousand keys may fail, and somebody
+// will log that.
 type keyErrors struct {
 	failures []error
-	unlisted int // further failures
+	unlisted int // failures that are only counted, to save memory
 }
 
 func (e *keyErrors) add(key string, err error) {

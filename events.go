@@ -18,11 +18,11 @@ type EventKind uint8
 
 // Kinds of events.
 const (
-	EventHit   EventKind = iota // L1 answered a read; Err is ErrNotFound for a cached absence
+	EventHit   EventKind = iota // L1 answered a read; Err is ErrNotFound for a cached not-found result
 	EventMiss                   // L1 did not answer a read
 	EventLoad                   // the loader was called; Err is its error
 	EventEvict                  // an invalidation evicted the item from L1; Cause is its origin
-	EventFlush                  // L1 dropped the entries of one or all servers, or lost a tracking connection; Cause is why, Key is empty
+	EventFlush                  // L1 dropped one or all servers' entries, or lost tracking; Key is empty
 )
 
 // String returns "hit", "miss", "load", "evict" or "flush".
@@ -30,19 +30,23 @@ func (k EventKind) String() string { return nameOf(k, "hit", "miss", "load", "ev
 
 // An Event is something that happened in a cache on this node.
 type Event struct {
-	Kind  EventKind
-	Key   string // without Config.Prefix
-	Cause string // evict: "tracking", "broadcast" or "local"; flush: "reconnect", "overflow", "flush_all", "gap", "manual" or "topology"
-	Err   error
-	At    time.Time
+	Kind EventKind
+	Key  string // without Config.Prefix
+
+	// Cause is "tracking", "broadcast" or "local" for EventEvict. For EventFlush, it is "reconnect", "overflow",
+	// "flush_all", "gap", "manual" or "topology".
+	Cause string
+
+	Err error
+	At  time.Time
 }
 
-// Events returns a channel of this cache's events from now on, for debugging and tests. The channel is closed when ctx ends or
-// the client is closed.
+// Events returns a channel of this cache's events from now on, for debugging and tests. The channel is closed when ctx
+// ends or the client is closed.
 //
-// The cache never waits for the receiver. The channel buffers the given number of events, at least 1. Further events are dropped
-// and counted in CacheStats.EventsLost. The events of one goroutine arrive in order. L1 does not store keys, so expiry and
-// capacity evictions cause no event: Stats.Local.Evictions counts them.
+// The cache never waits for the receiver. The channel buffers the given number of events, at least 1. Further events
+// are dropped and counted in CacheStats.EventsLost. The events of one goroutine arrive in order. L1 does not store
+// keys, so expiry and capacity evictions cause no event: Stats.Local.Evictions counts them.
 //
 // While there is a subscriber, each hit costs a lock and a clock reading. Otherwise events cost a hit nothing.
 func (c *Cache[V]) Events(ctx context.Context, buffer int) <-chan Event {
@@ -61,9 +65,9 @@ type feed struct {
 	lost     atomic.Uint64
 
 	itemPrefix string // the Config.Prefix that the user has set
-	ofTags     bool   // the cache holds the generations of a Tagged, which no user reads
+	ofTags     bool   // the cache holds a Tagged's generations, whose hits InspectHandler leaves out
 
-	mu          sync.Mutex                 // guards the following, the flag Subscribed, and sends on the channels
+	mu          sync.Mutex                 // guards the fields below, the flag Subscribed, and channel sends
 	subscribers map[chan Event]func() bool // each with the function that stops watching its context
 	closed      bool
 }

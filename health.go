@@ -17,28 +17,49 @@ import (
 
 // Health says whether the client can keep all its guarantees, and if not, why.
 type Health struct {
-	Ready  bool        // every tracking connection is live, and reads and writes reach its server; with Degrade, the server answers
-	Mode   Mode        // the worst of all servers
-	Reason string      // why the client is not ready or is degraded, why it leaves out a replica, what Redis refuses, what hinders a relay or a mirror, that the fleet is mixed, that a client library's version turns L1 off, or that invalidations were lost; otherwise empty
-	Since  time.Time   // when this state began
-	Link   LinkStats   // the tracking connection; of several, the one in the worst state; its Server is "embedded" for that package's store
-	Links  []LinkStats // one for each primary, and then one for each replica that is read
+	// Ready means that every tracking connection is live, and that reads and writes reach its server. With Degrade, it
+	// is enough that the server answers.
+	Ready bool
+
+	Mode Mode // the worst mode of all servers
+
+	// Reason describes the most important problem, or is empty. It may say:
+	//
+	//   - why the client is not ready, is degraded, or does not use a replica;
+	//   - what Redis refuses, or why a relay of package source or a mirror fails;
+	//   - that other nodes on the bus may write without updating Redis;
+	//   - that an unknown version of rueidis or go-redis turns L1 off for a drop-in client;
+	//   - that pending invalidations were lost.
+	Reason string
+
+	Since time.Time // when this state began
+
+	// Link is the tracking connection. With several servers, it is the connection in the worst state. Its Server is
+	// "embedded" for the store of package embedded.
+	Link LinkStats
+
+	Links []LinkStats // one for each primary, and then one for each replica that is read
 
 	Undelivered UndeliveredStats // invalidations that wait for Redis; they do not affect Ready
-	Refusals    []Refusal        // what Redis currently refuses; Reason shows the first; only refused connections affect Ready
-	Source      SourceStats      // the relays of package source; they do not affect Ready
+
+	// Refusals are the operations that Redis currently refuses. Reason shows the first. Only refused connections affect
+	// Ready.
+	Refusals []Refusal
+
+	Source SourceStats // the relays of package source; they do not affect Ready
 
 	// Bypasses has the caches on which SetBypass is in effect, by name. They do not affect Ready.
 	Bypasses map[string]Bypass
 
-	// Serving says whether reads can be answered: by Redis or, while it is unavailable, by the loader of each cache. A client with
-	// only mirrors serves while their copies answer. No client serves before its mirrors have loaded. A client may be serving without being
-	// ready. Readiness probes use this field: see Client.HealthHandler.
+	// Serving says whether reads can be answered: by Redis or, while it is unavailable, by the loader of each cache. A
+	// client with only mirrors serves while their copies answer. No client serves before its mirrors have loaded. A
+	// client may be serving without being ready. Readiness probes use this field: see Client.HealthHandler.
 	Serving bool
 }
 
-// Health returns the state of the client. A client that is not ready still serves reads, as Options.OnDisconnect says. In a cluster,
-// one lost tracking connection makes the client not ready, but L1 still serves the keys of the other servers.
+// Health returns the state of the client. A client that is not ready still serves reads, as Options.OnDisconnect says.
+// In a cluster, one lost tracking connection makes the client not ready, but L1 still serves the keys of the other
+// servers.
 func (c *Client) Health() Health { return c.core.Health() }
 
 func (c *client) Health() Health {
@@ -75,7 +96,7 @@ func (c *client) Health() Health {
 	mirrors := c.node.Mirrors.Health()
 	health.Reason = cmp.Or(health.Reason, mirrors.Failure, health.Source.reason(), mirrors.Warning)
 	health.Reason = cmp.Or(health.Reason, c.node.Peers.Mixed(), c.unknownVersion())
-	if loss := c.node.Remote.Undelivered.LossReport(); loss != "" { // the outage that causes a loss must not hide it
+	if loss := c.node.Remote.Undelivered.LossReport(); loss != "" { // appended, or the outage's reason would hide it
 		health.Reason = strings.TrimPrefix(health.Reason+"; "+loss, "; ")
 	}
 	if c.node.Closed() {
@@ -102,14 +123,16 @@ func (c *client) bypasses() (byCache map[string]Bypass) {
 	return byCache
 }
 
-// healthOf also gives the reason why a ready server is degraded. A degraded server is ready if the last tracking attempt reached it.
+// healthOf returns the state of one server. reason says why the server is not ready, or why a ready server is degraded
+// or a replica is unused. A degraded server is ready if the last tracking attempt reached it.
 func (c *client) healthOf(s *servers.Server) (ready bool, since time.Time, reason string) {
 	status := s.Status()
 	if since, trouble := s.Outage(); trouble != nil {
 		return false, since, c.node.Secrets.Redact(trouble).Error()
 	}
 	switch {
-	case s.Degraded() && status.LastError != nil && s.Unreachable(): // Unreachable may know of a loss that status does not
+	// Unreachable may already know of a lost connection for which status has no error yet.
+	case s.Degraded() && status.LastError != nil && s.Unreachable():
 		return false, status.Since, status.LastError.Error()
 	case s.Degraded():
 		since, why := s.Tracking.ModeSince()
@@ -142,15 +165,16 @@ func (c *client) serves(mirrors node.MirrorHealth) bool {
 	})
 }
 
-// HealthHandler returns a handler for readiness probes. It answers 200 if Health.Serving is true, and 503 otherwise. The body is
-// Health as JSON, whose field "reason" says what is wrong:
+// HealthHandler returns a handler for readiness probes. It answers 200 if Health.Serving is true, and 503 otherwise.
+// The body is Health as JSON, whose field "reason" says what is wrong:
 //
-//	{"ready":false,"mode":"tracking","serving":true,"reason":"the tracking connection is down: …","since":"2026-01-02T15:04:05Z","links":[{"server":"10.0.0.7:6379","live":false,…}]}
+//	{"ready":false,"mode":"tracking","serving":true,"reason":"the tracking connection is down: …",
+//	 "since":"2026-01-02T15:04:05Z","links":[{"server":"10.0.0.7:6379","live":false,…}]}
 //
-// It answers GET and HEAD without asking Redis. The reason may include the server's address, so do not expose it to the public.
-// While Redis is unavailable, every node whose caches have loaders answers 200, because otherwise no node would be left. A cache
-// without Config.Load has a loader from its first GetFunc on this node. The field "ready" says whether L1 is coherent.
-// Neither state is a reason to restart a node.
+// It answers GET and HEAD without asking Redis. The reason may include the server's address, so do not expose it to the
+// public. While Redis is unavailable, every node whose caches have loaders answers 200, because otherwise no node would
+// be left. A cache without Config.Load has a loader from its first GetFunc on this node. The field "ready" says whether
+// L1 is coherent. Neither state is a reason to restart a node.
 func (c *Client) HealthHandler() http.Handler { return c.core.HealthHandler() }
 
 func (c *client) HealthHandler() http.Handler {
@@ -189,12 +213,13 @@ func answerJSON[T any](w http.ResponseWriter, status int, answer T) {
 	}
 	setJSONHeaders(w)
 	w.WriteHeader(status)
-	_, _ = w.Write(append(body, '\n')) // fails only if the caller has gone
+	_, _ = w.Write(append(body, '\n')) // fails only if the HTTP client has disconnected
 }
 
 // MarshalJSON writes the health with stable field names: see Client.HealthHandler.
 func (h Health) MarshalJSON() ([]byte, error) {
-	// Programs decode this JSON into Health. The names are no Bypass, so their field must not be called "bypasses".
+	// Programs decode this JSON into Health. A field named "bypasses" would match Health.Bypasses, and its strings
+	// would fail to decode as Bypass. So the field is named "bypassed".
 	var bypassed map[string]string
 	for cache, bypass := range h.Bypasses {
 		lists.Put(&bypassed, cache, bypass.String())
@@ -214,17 +239,20 @@ func (h Health) MarshalJSON() ([]byte, error) {
 	}{h.Ready, h.Mode, h.Serving, h.Reason, h.Since, h.Links, h.Undelivered, h.Refusals, h.Source, bypassed})
 }
 
-// A Mode is what keeps the entries of one server coherent in L1, from best to worst. In all modes but ModeTracking, unless Options.Tracking is
-// RequireBus, reads with Fresh, MaxStaleness or BypassL1 go to Redis, Client.Fence fails, and hits count as CacheStats.LocalStale.
+// A Mode is what keeps the entries of one server coherent in L1, from best to worst. In all modes but ModeTracking,
+// unless Options.Tracking is RequireBus, reads with Fresh, MaxStaleness or BypassL1 go to Redis, Client.Fence fails,
+// and hits count as CacheStats.LocalStale.
 type Mode int
 
 const (
-	// ModeTracking uses the server's invalidations. The bound is Options.MaxStaleness.
+	// ModeTracking uses the server's invalidations. The staleness bound is Options.MaxStaleness.
 	ModeTracking Mode = iota
-	// ModeBroadcast uses messages on Options.Bus. A write through this library is seen when its message arrives. Other writes, and those
-	// whose message is lost, are seen after Options.DegradedTTL. With RequireBus, the bound is Options.MaxStaleness.
+	// ModeBroadcast uses messages on Options.Bus. A write through this library is seen when its message arrives. Other
+	// writes, and those whose message is lost, are seen after Options.DegradedTTL. With RequireBus, the bound is
+	// Options.MaxStaleness.
 	ModeBroadcast
-	// ModeTTL uses expiry alone: L1 serves nothing that was read from Redis more than Options.DegradedTTL ago. This node still reads its own writes.
+	// ModeTTL uses expiry alone: L1 serves nothing that was read from Redis more than Options.DegradedTTL ago. This
+	// node still reads its own writes.
 	ModeTTL
 	// ModeOff does not use L1: every read goes to Redis.
 	ModeOff
@@ -246,9 +274,9 @@ func (m *Mode) UnmarshalText(text []byte) error {
 	return fmt.Errorf("nearcache: %q is no Mode", text)
 }
 
-// A Refusal is an operation that Redis rejects until somebody fixes the server, for example because it is full or the ACL forbids it.
-// Reads continue from L1, from Redis unless it refuses them, and from the loader. Each refused operation is retried about once a second,
-// also without traffic. The refusal ends with the first success.
+// A Refusal is an operation that Redis rejects until somebody fixes the server, for example because it is full or the
+// ACL forbids it. Reads continue from L1, from Redis unless it refuses them, and from the loader. Each refused
+// operation is retried about once a second, also without traffic. The refusal ends with the first success.
 type Refusal struct {
 	Server string    `json:"server"`           // host:port
 	Reason string    `json:"reason"`           // one of the constants that start with Refuses
@@ -256,7 +284,7 @@ type Refusal struct {
 	Prefix string    `json:"prefix,omitempty"` // of the cache whose keys the ACL forbids; empty for all keys
 	Answer string    `json:"answer"`           // the last error reply
 	Since  time.Time `json:"since"`
-	Count  uint64    `json:"count"` // of refusals since then
+	Count  uint64    `json:"count"` // how often Redis has refused the operation since then
 }
 
 // String returns one line for people.

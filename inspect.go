@@ -30,17 +30,19 @@ type Explanation struct {
 	Remote RemoteExplanation
 	Link   LinkStats
 
-	// LastInvalidation is the last one that evicted this key from L1, or nil if that is unknown. The client remembers up to 1,024.
+	// LastInvalidation is the last invalidation that evicted this key from L1, or nil if that is unknown. The client
+	// remembers up to 1,024.
 	LastInvalidation *Invalidation
 
-	// LastRejection says why a fetched or loaded value of this key was last not stored, or is nil if none is known. A cache remembers
-	// a few hundred. A later value may have been stored. With RequireKeyTracking, it also says why FailSafe has dropped
-	// or withheld the last good value.
+	// LastRejection describes the last time that a fetched or loaded value of this key was not stored, or is nil if
+	// none is known. A cache remembers a few hundred. A later value may have been stored. With RequireKeyTracking, it
+	// also says why FailSafe has dropped or withheld the last good value.
 	LastRejection *Rejection
 
 	Refusals []Refusal // what the key's server currently refuses
 
-	// LastStale is the last answer for this key that exceeded the bound, or nil if none is known. A cache remembers up to 512.
+	// LastStale is the last answer for this key that exceeded the staleness bound, or nil if none is known. A cache
+	// remembers up to 512.
 	LastStale *StaleAnswer
 
 	Bypass    Bypass // what SetBypass makes all reads of the cache skip
@@ -49,7 +51,7 @@ type Explanation struct {
 
 // A StaleAnswer records a read whose Item.Stale was true.
 type StaleAnswer struct {
-	Option string        // that allowed the answer: "FailSafe" or "ServeStale"
+	Option string        // the option that allowed the answer: "FailSafe" or "ServeStale"
 	Age    time.Duration // Item.Age
 	Reason error         // Item.Reason
 	At     time.Time
@@ -57,7 +59,7 @@ type StaleAnswer struct {
 
 // An Invalidation records the eviction of a key from L1.
 type Invalidation struct {
-	Cause localcache.Cause // a push, a bus message, or this node's own write
+	Cause localcache.Cause // an invalidation from Redis, a bus message, or this node's own write
 	At    time.Time
 }
 
@@ -71,22 +73,23 @@ type Rejection struct {
 type LocalExplanation struct {
 	Present  bool
 	Servable bool // a read without options would be a hit now
-	Late     bool // it was loaded less than Options.MaxStaleness ago, and Redis did not accept it
-	Stale    bool // it is not servable within the bound, but ServeStale serves it during this disconnect
+	Late     bool // the value was loaded less than Options.MaxStaleness ago, and Redis did not accept it
+	Stale    bool // the value may be older than MaxStaleness, but ServeStale serves it while disconnected
 	localcache.Info
 }
 
 // RemoteExplanation is what Redis holds.
 type RemoteExplanation struct {
-	Present  bool          // a value
-	Negative bool          // an absence marker
-	Leased   bool          // the lease of a running load
-	Bytes    int           // of the value
+	Present  bool          // the key holds a value
+	Negative bool          // the key holds the marker of a not-found result
+	Leased   bool          // the key holds the lease of a running load
+	Bytes    int           // the length of the value
 	TTL      time.Duration // remaining; negative if the key does not expire
 	Err      error         // why Redis did not answer
 }
 
-// Explain reports what L1 and Redis hold for a key. It changes nothing and never loads. If ctx has ended, it looks only at L1.
+// Explain reports what L1 and Redis hold for a key. It changes nothing and never loads. If ctx has ended, it looks only
+// at L1.
 func (c *Cache[V]) Explain(ctx context.Context, key string) Explanation {
 	return c.core.explain(ctx, key)
 }
@@ -222,7 +225,8 @@ func (e Explanation) Tier() string {
 }
 
 // MarshalJSON writes the explanation with stable field names, and never includes a value. Durations are in nanoseconds,
-// under names that end in _ns. A negative TTL means no expiry. A key or tag that is not UTF-8 is written as a quoted Go string.
+// under names that end in _ns. A negative TTL means no expiry. A key or tag that is not UTF-8 is written as a quoted Go
+// string.
 func (e Explanation) MarshalJSON() ([]byte, error) { return compared{Explanation: e}.MarshalJSON() }
 
 // compared is an Explanation with the comparison of L1 and Redis, which only InspectHandler makes.
@@ -258,12 +262,12 @@ func (e compared) MarshalJSON() ([]byte, error) {
 		Tier             string          `json:"tier"`
 		Local            *local          `json:"local"` // null if L1 has nothing
 		Remote           remote          `json:"remote"`
-		Link             LinkStats       `json:"link"` // of the shard, by the address of its server
+		Link             LinkStats       `json:"link"` // the tracking connection of the key's server
 		LastInvalidation *event          `json:"last_invalidation,omitempty"`
 		LastRejection    *event          `json:"last_rejection,omitempty"`
 		Refusals         []Refusal       `json:"refusals,omitempty"` // of the server of the key
 		LastStale        *event          `json:"last_stale,omitempty"`
-		Bypass           string          `json:"bypassed,omitempty"` // "bypass" would not decode into Explanation
+		Bypass           string          `json:"bypassed,omitempty"` // "bypass" would fail to decode into Explanation
 		Untracked        bool            `json:"untracked,omitempty"`
 		Comparison       audit.Verdict   `json:"comparison,omitempty"`
 	}{
@@ -305,7 +309,7 @@ func (e compared) MarshalJSON() ([]byte, error) {
 	if e.LastRejection != nil {
 		out.LastRejection = &event{Why: e.LastRejection.Reason, At: e.LastRejection.At}
 	}
-	if stale := e.LastStale; stale != nil { // without the loader's error, which may hold a value
+	if stale := e.LastStale; stale != nil { // omit the loader's error, which may contain cached data
 		out.LastStale = &event{Why: stale.Option, At: stale.At, Age: stale.Age}
 	}
 	if e.Bypass != 0 {
@@ -315,27 +319,30 @@ func (e compared) MarshalJSON() ([]byte, error) {
 	return json.Marshal(out)
 }
 
-// InspectHandler returns a handler that shows a running node to its operators, as JSON. It answers GET and HEAD, and never shows a
-// value. It does show keys and addresses, and each request for a key costs round trips to Redis. So serve it on an internal address
-// or behind authentication.
+// InspectHandler returns a handler that shows a running node to its operators, as JSON. It answers GET and HEAD, and
+// never shows a value. It does show keys and addresses, and each request for a key costs round trips to Redis. So serve
+// it on an internal address or behind authentication.
 //
 // Without parameters it returns Health, Stats, and the share of each cache's reads that L1 has answered:
 //
 //	{"usage":[…],"hit_ratios":{"users":0.98},"health":{…},"stats":{…}}
 //
-// With the parameters cache (a Config.Name) and key, it returns the item's [Explanation], or 404 if there is no such cache.
-// Without cache, key is a Redis key, and its prefix selects the cache. If L1 holds the item, "comparison" says
+// With the parameters cache (a Config.Name) and key, it returns the item's [Explanation], or 404 if there is no such
+// cache. Without cache, key is a Redis key, and its prefix selects the cache. If L1 holds the item, "comparison" says
 // whether Redis holds the "same", or something "different" even after a fence. The latter means a lost invalidation.
 //
-// With the parameter top, a number up to 1000, it watches for the duration in the parameter for (default 1s, at most 30s). It returns
-// the keys with the most hits and the most invalidations, and for each cache how many invalidations evicted something:
+// With the parameter top, a number up to 1000, it watches for the duration in the parameter for (default 1s, at most
+// 30s). It returns the keys with the most hits and the most invalidations, and for each cache how many invalidations
+// evicted something:
 //
-//	{"for_ns":…,"prefixes":["user:"],"caches":[{"name":"users","prefix":"user:","hits":…,"announced":…,"evicted":…,"loads":…}],"unmatched":…,"hot":[{"key":"user:42","count":…}],"announced":[…]}
+//	{"for_ns":…,"prefixes":["user:"],
+//	 "caches":[{"name":"users","prefix":"user:","hits":…,"announced":…,"evicted":…,"loads":…}],
+//	 "unmatched":…,"hot":[{"key":"user:42","count":…}],"announced":[…]}
 //
-// "hits" includes absent and stale items. "unmatched" (also named "strange") counts invalidated keys that belong to no cache of this node. "mirrors" lists the
-// prefixes of its mirrors, if any. Large counts are estimates. Hits cost more only while somebody watches.
-// Concurrent requests take turns. The time does not count towards the WriteTimeout of the HTTP server.
-// The hot keys do not include what [Client.Rueidis] serves.
+// "hits" includes absent and stale items. "unmatched" (also named "strange") counts invalidated keys that belong to no
+// cache of this node. "mirrors" lists the prefixes of its mirrors, if any. Large counts are estimates. Hits cost more
+// only while somebody watches. Concurrent requests take turns. The time does not count towards the WriteTimeout of the
+// HTTP server. The hot keys do not include what [Client.Rueidis] serves.
 //
 //go:noinline
 func InspectHandler(client *Client) http.Handler {
@@ -377,7 +384,7 @@ func (c *client) overview(w http.ResponseWriter) {
 	encoder := json.NewEncoder(w)
 	encoder.SetIndent("", "  ")
 	encoder.SetEscapeHTML(false)
-	_ = encoder.Encode(struct { // fails only if the caller has gone
+	_ = encoder.Encode(struct { // fails only if the HTTP client has disconnected
 		Usage     []string           `json:"usage"`
 		HitRatios map[string]float64 `json:"hit_ratios"`
 		Health    Health             `json:"health"`
@@ -387,7 +394,7 @@ func (c *client) overview(w http.ResponseWriter) {
 
 func (s CacheStats) localAnswers() uint64 { return s.LocalHits + s.LocalNegatives + s.LocalStale }
 
-// answerExplanation adds the comparison of L1 with Redis.
+// answerExplanation writes an Explanation as JSON. If L1 holds the item, it adds whether Redis holds the same value.
 func (c *client) answerExplanation(w http.ResponseWriter, r *http.Request, explanation Explanation) {
 	e := compared{Explanation: explanation}
 	for entry := range c.node.Caches.Holders(e.Key) {
@@ -422,7 +429,8 @@ func (c *client) explainItem(w http.ResponseWriter, r *http.Request, query url.V
 	http.Error(w, problem, http.StatusNotFound)
 }
 
-// explainKey asks the cache with the longest prefix of the key, or else the Tagged cache that has such an item: see Client.Invalidate.
+// explainKey answers a request for a Redis key. It uses the cache with the longest matching prefix. If there is none,
+// the key may be a Tagged cache's Config.Prefix followed by an item key, as for Client.Invalidate.
 func (c *client) explainKey(w http.ResponseWriter, r *http.Request, full string) {
 	for entry := range c.node.Caches.Holders(full) {
 		if cache, typed := entry.Member.(*member); typed {
@@ -464,7 +472,8 @@ func (c *client) watch(w http.ResponseWriter, r *http.Request, query url.Values)
 	answerJSON(w, http.StatusOK, report)
 }
 
-// pauseWriteTimeout lifts the server's WriteTimeout until resume starts it again. It has no effect behind middleware that hides the connection.
+// pauseWriteTimeout lifts the server's WriteTimeout until resume starts it again. It has no effect behind middleware
+// that hides the connection.
 func pauseWriteTimeout(w http.ResponseWriter, r *http.Request) (resume func()) {
 	server, ok := r.Context().Value(http.ServerContextKey).(*http.Server)
 	controller := http.NewResponseController(w)

@@ -17,11 +17,13 @@ import (
 	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
-// Invalidate evicts items on all nodes after their change was committed elsewhere: in the database, or by another program.
-// It is Delete without Config.Remove. Redis deletes the keys and pushes the invalidations. Running loads are not stored.
+// Invalidate evicts items on all nodes after their change was committed elsewhere: in the database, or by another
+// program. It is Delete without Config.Remove. Redis deletes the keys and sends the invalidations. The results of
+// running loads are not stored.
 //
-// The command is sent even if ctx ends first. An error that wraps [ErrPending] means that Redis has not accepted it yet. This node
-// then delivers it later. For several keys, the error joins a KeyError for each key that is not delivered.
+// The command is sent even if ctx ends first. An error that wraps [ErrPending] means that Redis has not accepted it
+// yet. This node then delivers it later. For several keys, the error joins a KeyError for each key that is not
+// delivered.
 func (c *Cache[V]) Invalidate(ctx context.Context, keys ...string) error {
 	return c.core.invalidate(ctx, keys)
 }
@@ -31,8 +33,8 @@ func (c *cache) invalidate(ctx context.Context, keys []string) error {
 	return c.writeFailure("invalidate", err, failureOfKeys(keys, failures))
 }
 
-// Invalidate is [Cache.Invalidate] for Redis keys, prefix included, whichever cache or program they belong to. An item of a
-// Tagged cache is named by its Config.Prefix followed by the key that Get takes.
+// Invalidate is [Cache.Invalidate] for Redis keys, prefix included, whichever cache or program they belong to. An item
+// of a Tagged cache is named by its Config.Prefix followed by the key that Get takes.
 //
 // A key outside Options.Prefixes is deleted too, but the first one causes a warning, because it may lack its prefix.
 func (c *Client) Invalidate(ctx context.Context, keys ...string) error {
@@ -46,7 +48,8 @@ func (c *client) Invalidate(ctx context.Context, keys ...string) error {
 	return c.invalidate(ctx, keys, 0)
 }
 
-// warnOfMistakenKeys logs that a call for Redis keys has probably got the key of an item, or a pattern.
+// warnOfMistakenKeys warns if a call that takes Redis keys has probably received an item key ("42") or a pattern
+// ("user:*").
 func (c *client) warnOfMistakenKeys(call string, keys []string) {
 	isForeign := func(key string) bool { return key != "" && !c.isUnderPrefix(key) }
 	if slices.ContainsFunc(keys, isForeign) {
@@ -59,8 +62,8 @@ func (c *client) warnOfMistakenKeys(call string, keys []string) {
 	}
 }
 
-// isUnderPrefix reports whether a Redis key is under Options.Prefixes, or without those under a cache's prefix.
-// It is true if the client knows no prefix.
+// isUnderPrefix reports whether a Redis key is under Options.Prefixes, or under a cache's prefix if that option is
+// empty. It is true if the client knows no prefix.
 func (c *client) isUnderPrefix(key string) bool {
 	if len(c.options.Prefixes) > 0 {
 		return lists.UnderOneOf(key, c.options.Prefixes)
@@ -72,7 +75,8 @@ func (c *client) isUnderPrefix(key string) bool {
 	return len(c.node.Caches.All()) == 0 || slices.ContainsFunc(c.taggedCaches(), isItem)
 }
 
-// warnOfMistakenPrefix logs that InvalidatePrefix probably deletes nothing. It omits the prefix, which may contain a key.
+// warnOfMistakenPrefix logs that InvalidatePrefix probably deletes nothing. It omits the prefix, which may contain a
+// key.
 func (c *client) warnOfMistakenPrefix(prefix string) {
 	covers := func(known string) bool { return strings.HasPrefix(known, prefix) }
 	coversCache := func(entry *node.Cache) bool { return covers(entry.Prefix) }
@@ -87,7 +91,8 @@ func (c *client) warnOfMistakenPrefix(prefix string) {
 	}
 }
 
-// invalidate leaves deletion markers for at least goneTTL.
+// invalidate deletes Redis keys, and the items of Tagged caches that the keys name. It writes tombstones that last at
+// least goneTTL, so that a disconnected node's FailSafe learns of the deletion later.
 func (c *client) invalidate(ctx context.Context, keys []string, goneTTL time.Duration) error {
 	for _, key := range keys {
 		if key == "" || len(key) > keycodec.MaxBytes {
@@ -126,12 +131,13 @@ func itemsOf(t *tagged, keys []string) (items []string, indexes []int) {
 	return items, indexes
 }
 
-// InvalidatePrefix deletes every Redis key that begins with prefix, of any type and any program, and evicts it on all nodes.
-// Use it after a table was truncated or restored. It scans all keys of each server, so it takes time. The prefix is not a pattern:
-// "user:*" matches only keys that contain the *, and causes a warning.
+// InvalidatePrefix deletes every Redis key that begins with prefix, of any type and any program, and evicts it on all
+// nodes. Use it after a table was truncated or restored. It scans all keys of each server, so it takes time. The prefix
+// is not a pattern: "user:*" matches only keys that contain the *, and causes a warning.
 //
-// This node flushes all of L1. Without Redis, or with RequireBus, all nodes do. A Tagged cache of this client loses all its items. Other nodes also
-// drop their fail-safe values of the caches that this client has. What Invalidate says about ctx and errors applies.
+// This node clears all of L1. Without Redis, or with RequireBus, all nodes do. A Tagged cache of this client loses all
+// its items. Other nodes also drop their fail-safe values of the caches that this client has. What Invalidate says
+// about ctx and errors applies.
 func (c *Client) InvalidatePrefix(ctx context.Context, prefix string) error {
 	return c.core.InvalidatePrefix(ctx, prefix)
 }
@@ -150,29 +156,30 @@ func (c *client) InvalidatePrefix(ctx context.Context, prefix string) error {
 	err := c.node.Deleter.DeletePrefix(ctx, strings.Clone(prefix)) // the deletion outlives ctx
 	for _, t := range c.taggedCaches() {
 		if item, ok := t.itemOf(prefix); ok && item != "" {
-			err = errs.Join(err, t.index.InvalidateAll(ctx)) // the Redis keys of its items do not begin with the prefix
+			err = errs.Join(err, t.index.InvalidateAll(ctx)) // the scan misses tagged items, whose Redis keys differ
 		}
 	}
 	return err
 }
 
-// forgottenFor is how long Redis keeps the deletion markers of Forget, for nodes that are cut off meanwhile.
+// forgottenFor is how long Redis keeps the tombstones of Forget. A node that was disconnected reads them later, and
+// drops its last good values.
 const forgottenFor = 30 * 24 * time.Hour
 
-// Forget erases every copy of the items with these Redis keys, prefix included: "user:42" for the item "42" under "user:".
-// Use it for a person who asks to be forgotten. It covers Redis, L1 on all nodes, and their fail-safe values. Running loads and
-// refreshes are not stored. Delete the data at its source first, because the next read loads it again.
-// What [Client.Invalidate] says about keys applies.
+// Forget erases every copy of the items with these Redis keys, prefix included: "user:42" for the item "42" under
+// "user:". Use it for a person who asks to be forgotten. It covers Redis, L1 on all nodes, and their fail-safe values.
+// Running loads and refreshes are not stored. Delete the data in the database first, because the next read loads it
+// again. What [Client.Invalidate] says about keys applies.
 //
-// When Forget returns nil, Redis holds nothing of the items, and no node returns them for longer than its Options.MaxStaleness.
-// Only a node that is cut off from Redis may still return a last good value. Once it reaches Redis again, it checks what was
-// forgotten in the last 30 days before FailSafe returns anything.
+// When Forget returns nil, Redis holds nothing of the items, and no node returns them for longer than its
+// Options.MaxStaleness. Only a node that is cut off from Redis may still return a last good value. Once it reaches
+// Redis again, it checks what was forgotten in the last 30 days before FailSafe returns anything.
 //
 // An error says what may be left, with a KeyError for each of several keys. It is safe to call Forget again.
 //
-// Invalidate and Delete cost less, but leave two things behind. One is the fail-safe values on other nodes, if the cache has no
-// FailSafe on this node. The other is unreachable items of a Tagged cache under earlier generations of their tags, which stay in
-// Redis until they expire. To delete those, Forget scans all keys of each server.
+// Invalidate and Delete cost less, but leave two things behind. One is the fail-safe values on other nodes, if the
+// cache has no FailSafe on this node. The other is unreachable items of a Tagged cache under earlier generations of
+// their tags, which stay in Redis until they expire. To delete those, Forget scans all keys of each server.
 func (c *Client) Forget(ctx context.Context, keys ...string) error {
 	return c.core.Forget(ctx, keys...)
 }
@@ -198,26 +205,26 @@ func (c *client) Forget(ctx context.Context, keys ...string) error {
 	return err
 }
 
-// Flush empties L1 on this node, for all caches. With Options.Bus it does so on every node. Use Flush when you cannot tell which
-// items changed, for example after an import. After it returns, with or without an error, no read on this node gets a value that
-// was fetched or loaded before.
+// Flush empties L1 on this node, for all caches. With Options.Bus it does so on every node. Use Flush when you cannot
+// tell which items changed, for example after an import. After it returns, with or without an error, no read on this
+// node gets a value that was fetched or loaded before.
 //
 // Redis keeps its items. To invalidate those on all nodes, delete them in Redis.
 //
-// The error is ErrClosed, or that of the bus: see [broadcast.Bus.Publish]. Without Redis, or with RequireBus, it also wraps [ErrPending],
-// and this node keeps trying.
+// The error is ErrClosed, or that of the bus: see [broadcast.Bus.Publish]. Without Redis, or with RequireBus, it also
+// wraps [ErrPending], and this node keeps trying.
 func (c *Client) Flush(ctx context.Context) error { return c.core.Flush(ctx) }
 
 func (c *client) Flush(ctx context.Context) error { return c.node.Flush(ctx) }
 
-// Clear removes all items of the cache from Redis, and so from every node. It deletes every key under the prefix, of any
-// type and any program, such as "user:42:cart" under "user:". It scans each server for the prefix and unlinks the
-// keys in paced batches. It spares the keys of this client's caches with longer prefixes. An item that is written meanwhile may
-// or may not survive. Config.Remove is not called. With RequireBus, all nodes also flush L1.
+// Clear removes all items of the cache from Redis, and so from every node. It deletes every key under the prefix, of
+// any type and any program, such as "user:42:cart" under "user:". It scans each server for the prefix and unlinks the
+// keys in paced batches. It spares the keys of this client's caches with longer prefixes. An item that is written
+// meanwhile may or may not survive. Config.Remove is not called. With RequireBus, all nodes also clear L1.
 //
-// Clear returns nil only if it has covered every key, also while slots move or a primary fails over. It returns how many keys it
-// removed, also with an error. Call it again to continue. During an outage the error matches [ErrUnavailable].
-// The node does not repeat a failed Clear, unlike [Client.InvalidatePrefix].
+// Clear returns nil only if it has covered every key, also while slots move or a primary fails over. It returns how
+// many keys it removed, also with an error. Call it again to continue. During an outage the error matches
+// [ErrUnavailable]. The node does not repeat a failed Clear, unlike [Client.InvalidatePrefix].
 func (c *Cache[V]) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
 	return c.core.clear(ctx, options)
 }
@@ -236,12 +243,13 @@ func (c *cache) clear(ctx context.Context, options BulkOptions) (removed int64, 
 	return removed, c.writeFailure("clear", nil, err)
 }
 
-// BulkOptions pace Warm and Clear, which go through many keys and must leave the server to its other users.
+// BulkOptions limit the rate of Warm and Clear, so that these calls do not overload Redis or the database.
 type BulkOptions struct {
-	// KeysPerSecond limits the rate. Default 10,000; up to 10 million.
+	// KeysPerSecond limits how many keys are read or deleted per second. Default 10,000; up to 10 million.
 	KeysPerSecond int
 
-	// Progress is called after each batch of up to 500 keys, with the number of keys done. It runs on the caller's goroutine. Default nil.
+	// Progress is called after each batch of up to 500 keys, with the number of keys done. It runs on the caller's
+	// goroutine. Default nil.
 	Progress func(done int)
 }
 

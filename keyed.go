@@ -24,14 +24,16 @@ import (
 //	orders, err := nearcache.NewKeyed[OrderID](cache)
 //	order, err := orders.Get(ctx, OrderID{"acme", 42}) // the key "order:acme:42" in Redis
 //
-// A key is encoded as most programs would by hand: a number in decimal, a bool as true or false, a string unchanged, and the fields of a struct joined by colons.
-// Within a field, a colon becomes %3A and a percent sign %25, so that no two keys collide. A struct that embeds a type with MarshalText
-// beside other fields is also encoded field by field, unless it declares its own MarshalText.
+// A key is encoded as most programs would by hand: a number in decimal, a bool as true or false, a string unchanged,
+// and the fields of a struct joined by colons. Within a field, a colon becomes %3A and a percent sign %25, so that no
+// two keys collide. A struct that embeds a type with MarshalText beside other fields is also encoded field by field,
+// unless it declares its own MarshalText.
 //
-// A byte array without MarshalText is encoded in lowercase hexadecimal. A pgtype.UUID has its usual form with hyphens, and
-// NULL is "null". A pgtype.UUID that has bytes but is not Valid fails with ErrInvalidKey.
+// A byte array without MarshalText is encoded in lowercase hexadecimal. A pgtype.UUID has its usual form with hyphens,
+// and NULL is "null". A pgtype.UUID that has bytes but is not Valid fails with ErrInvalidKey.
 //
-// For other methods of the cache, such as Update or Explain, [Keyed.Key] returns the encoded key. All methods may be called from any goroutine.
+// For other methods of the cache, such as Update or Explain, [Keyed.Key] returns the encoded key. All methods may be
+// called from any goroutine.
 type Keyed[K comparable, V any] struct{ items Items[V] }
 
 // Items are the methods of a cache that [Keyed] calls. [Cache] and [Tagged] have them.
@@ -149,6 +151,6 @@ func LoadManyKeyed[K comparable, V any](
 	}
 }
 
-// ParseKey is the inverse of [Keyed.Key], for callbacks that get encoded keys, such as the tags function of [NewTagged].
-// If the string is not a valid key, the error wraps ErrInvalidKey.
+// ParseKey is the inverse of [Keyed.Key], for callbacks that get encoded keys, such as the tags function of
+// [NewTagged]. If the string is not a valid key, the error wraps ErrInvalidKey.
 func ParseKey[K comparable](text string) (key K, err error) { return keycodec.Parse[K](text) }

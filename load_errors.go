@@ -14,11 +14,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// An error that matches ErrNotFound is cached as an absence. This file decides for which keys a loader's error may match it.
-// Config.NotFound exists only at the edge: a loader's error gains ErrNotFound on its way in, and a reader's error
-// gains Config.NotFound on its way out.
+// An error that matches ErrNotFound may be cached as a not-found result, so a failure must never match it. This file
+// decides for which keys a loader's error may match it.
+//
+// The internal packages do not know Config.NotFound. So a loader's error that matches Config.NotFound is wrapped to
+// match ErrNotFound too. Before a reader gets ErrNotFound, it is wrapped to match Config.NotFound too.
 
-// An absence knows the errors by which one cache's items do not exist. It implements readthrough.Errors.
+// An absence holds the errors that mean "not found" for one cache, and converts between them. It implements
+// readthrough.Errors.
 type absence struct {
 	own  error // Config.NotFound, or nil
 	both error // what readers get in place of a bare ErrNotFound
@@ -38,8 +41,8 @@ func absenceOf(own error) *absence {
 // reportedBy reports whether an error says that an item does not exist.
 func (a *absence) reportedBy(err error) bool { return errors.Is(err, ErrNotFound) || a.isOwn(err) }
 
-// isOwn is errors.Is for Config.NotFound. Like ErrNotFound, that does not count as a panic's value, as the cause of a
-// cancellation, or beside a failure.
+// isOwn reports whether err says through Config.NotFound that an item does not exist. Unlike errors.Is, it ignores a
+// match in a panic's value, in the cause of a cancellation, or in a notAnAbsence.
 func (a *absence) isOwn(err error) bool {
 	if !a.matchesOwn(err) || background.IsEnded(err) {
 		return false
@@ -59,12 +62,14 @@ func (a *absence) isOwn(err error) bool {
 
 func (a *absence) matchesOwn(err error) bool { return a.own != nil && errors.Is(err, a.own) }
 
-// OfLoad converts the error of a load of one key.
+// OfLoad converts the error of a load of one key, so that it matches ErrNotFound only if the item does not exist.
 func (a *absence) OfLoad(err error) error { return a.unambiguous(safeError(err), 1) }
 
-// IsOfOneRow reports whether an error matches through Config.NotFound, which a query returns for a single row.
+// IsOfOneRow reports whether an error of LoadMany matches Config.NotFound, such as sql.ErrNoRows. Such an error may
+// concern only one key of the batch.
 func (a *absence) IsOfOneRow(err error) bool {
-	return a.own != ErrNotFound && a.isOwn(err) //nolint:errorlint // a wrapper of ErrNotFound is the program's own error
+	//nolint:errorlint // a wrapper of ErrNotFound is the program's own error
+	return a.own != ErrNotFound && a.isOwn(err)
 }
 
 // withErrNotFound makes an error that reports Config.NotFound match ErrNotFound too.
@@ -75,12 +80,13 @@ func (a *absence) withErrNotFound(err error) error {
 	return err
 }
 
-// ForReader makes an absence match both errors, and a failure neither.
+// ForReader converts an error for the caller of a read. A not-found result matches both ErrNotFound and
+// Config.NotFound, and a failure matches neither.
 func (a *absence) ForReader(err error) error {
 	switch {
 	case a.own == nil:
 		return err
-	case err == ErrNotFound: //nolint:errorlint // a cached absence allocates nothing
+	case err == ErrNotFound: //nolint:errorlint // a cached not-found result must not allocate
 		return a.both
 	case errors.Is(err, ErrNotFound) && !a.matchesOwn(err):
 		return &twoErrors{err, a.own}
@@ -88,7 +94,8 @@ func (a *absence) ForReader(err error) error {
 	return a.masked(err)
 }
 
-// masked hides Config.NotFound in an error that proves no absence.
+// masked hides Config.NotFound in a failure, such as a cancellation whose cause is sql.ErrNoRows. Otherwise the caller
+// would conclude that the item does not exist.
 func (a *absence) masked(err error) error {
 	if a.matchesOwn(err) && !a.reportedBy(err) {
 		return notAnAbsence{err, a.own}
@@ -107,18 +114,20 @@ func (e *twoErrors) As(target any) bool {
 	return errors.As(e.err, target) || errors.As(e.also, target)
 }
 
-// identifiesAbsence reports whether Config.NotFound can be recognized, and is no failure that the library reports itself.
+// identifiesAbsence reports whether an error is valid as Config.NotFound. errors.Is must be able to match it, and it
+// must not be one of the library's failures, such as context.Canceled.
 func identifiesAbsence(own error) (identifies bool) {
 	failures := []error{context.Canceled, context.DeadlineExceeded, ErrClosed, ErrDisconnected, ErrUnavailable}
 	ending := usercode.Run(func() {
 		_ = own.Error() // it panics for most nil pointers
 		isFailure := slices.ContainsFunc(failures, func(failure error) bool { return errors.Is(own, failure) })
-		identifies = errors.Is(own, own) && !isFailure //nolint:gocritic // a value that cannot be compared matches nothing
+		identifies = errors.Is(own, own) && !isFailure //nolint:gocritic // false for an uncomparable error
 	})
 	return ending == nil && identifies
 }
 
-// splitByKey returns the causes of the KeyErrors in the error of LoadMany, and the error for all other keys without a value.
+// splitByKey returns the causes of the KeyErrors in the error of LoadMany, and the error for all other keys without a
+// value.
 func (a *absence) splitByKey(cache string, err error, keys []string) (byKey map[string]error, rest error) {
 	byKey, asked := make(map[string]error), lists.Set(keys)
 	var split func(error) (rest []error)
@@ -133,7 +142,9 @@ func (a *absence) splitByKey(cache string, err error, keys []string) (byKey map[
 				cause = fmt.Errorf("nearcache: the loader of the cache %q returned a KeyError without a cause for %q",
 					cache, e.Key)
 			}
-			if !asked[e.Key] { // it is from a cache that the loader has read, and says nothing about our keys
+			// A KeyError for another key comes from a cache that the loader has read. It counts as an error of the
+			// whole call.
+			if !asked[e.Key] {
 				break
 			}
 			if errs.Failure(byKey[e.Key]) == nil {
@@ -162,7 +173,9 @@ func hasKeyError(err error) bool {
 	return errors.As(err, &keyError)
 }
 
-// unambiguous returns the error of a load of so many keys. If it mixes ErrNotFound with a failure, it no longer matches ErrNotFound.
+// unambiguous converts the error of a load of the given number of keys. If the error joins a not-found result with a
+// failure, nothing says which key had which. The result then does not match ErrNotFound, so that no existing item is
+// cached as not found.
 func (a *absence) unambiguous(err error, keys int) error {
 	if a.mixesFailure(err, keys) {
 		return notAnAbsence{err, a.own}
@@ -191,7 +204,8 @@ func (a *absence) mixesFailure(err error, keys int) bool {
 	return false
 }
 
-// notAnAbsence matches all that its error matches, except ErrNotFound and Config.NotFound.
+// notAnAbsence wraps a failure that must not count as "not found". It matches everything that its error matches, except
+// ErrNotFound and Config.NotFound.
 type notAnAbsence struct {
 	error
 	own error // Config.NotFound, or nil

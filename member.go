@@ -22,21 +22,21 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A member connects a cache's optional features to its pipeline, and passes the node's invalidations to them.
-// It implements node.Member and node.Typed.
+// A member is a typed cache as the client's node sees it. It receives the node's invalidations, and passes them to the
+// read path and to the optional features, such as FailSafe. It implements node.Member and node.Typed.
 type member struct {
 	*readthrough.Pipeline
 	entry   node.Cache
-	tagged  *tagged // the Tagged whose items these are, or nil
+	tagged  *tagged // the Tagged whose items this cache holds, or nil
 	feed    feed
 	absence *absence
 
-	prefixWarned atomic.Bool // see noteKey
-	loaderNoted  atomic.Bool // noteMiss need not say that the cache has no loader
+	prefixWarned atomic.Bool // noteKey has logged its warning
+	loaderNoted  atomic.Bool // noteMiss has logged its advice, or the cache has been written
 
 	lastGood *failsafe.Store // nil without Config.FailSafe
 	hot      *refresh.Hot    // nil without Config.RefreshInvalidated
-	rereads  atomic.Uint64   // that hot has started
+	rereads  atomic.Uint64   // keys that RefreshInvalidated has reread
 	refused  atomic.Uint64   // refreshes and rereads that a limit has prevented
 
 	verified, shadowed audit.Counts
@@ -187,15 +187,16 @@ func (m *member) newWriter(client *client, config erasedConfig, role tagRole) *w
 	return w
 }
 
-// noteKey warns once of a key that already has the cache's prefix.
+// noteKey warns once if the caller has passed a Redis key, such as "user:42", in place of the item key "42".
 func (m *member) noteKey(key string) {
 	m.Node.WarnOfDoubledPrefix(key, m.feed.itemPrefix, slog.String("cache", m.Keys.Cache), &m.prefixWarned)
 }
 
-// noteMiss looks for mistakes in a read that L1 does not answer.
+// noteMiss logs likely mistakes of the program after a miss in L1: a key with the prefix, or a forgotten loader.
 //
-// A forgotten loader looks like an absent row. A cache without one may also be meant, so that is no warning.
-// The error cannot say it, because programs compare ErrNotFound with ==.
+// Without Config.Load, every read of an uncached item returns ErrNotFound, as if the row did not exist. That may be
+// intended, so the log line has the level Info. The error cannot carry the advice, because programs compare ErrNotFound
+// with ==.
 func (m *member) noteMiss(key string, err error) {
 	m.noteKey(m.Keys.User(key))
 	if m.entry.LoaderInfo.HasLoader() || m.loaderNoted.Load() {
@@ -208,7 +209,8 @@ func (m *member) noteMiss(key string, err error) {
 	}
 }
 
-// noteWrite looks for mistakes in the keys of a write.
+// noteWrite calls noteKey for the keys of a write. It also turns off the advice of noteMiss, because a cache that the
+// program writes may need no loader.
 func (m *member) noteWrite(keys ...string) {
 	for _, key := range keys {
 		m.noteKey(key)
@@ -218,13 +220,14 @@ func (m *member) noteWrite(keys ...string) {
 	}
 }
 
-// checkWrite is Pipeline.Check for the key of a write.
+// checkWrite calls noteWrite, and returns an error if the key is invalid or the cache is closed.
 func (m *member) checkWrite(key string) error {
 	m.noteWrite(key)
 	return m.Check(key)
 }
 
-// reread reads hot keys for nobody. The next reader gets any error again.
+// reread reads invalidated hot keys back into L1 in the background, for Config.RefreshInvalidated. It ignores errors,
+// because the next reader of the key tries again.
 func (m *member) reread(ctx context.Context, keys []string, origin reqctx.Origin, loads bool) {
 	if m.Flags()&readthrough.Bypass != 0 {
 		return
@@ -266,14 +269,17 @@ func (m *member) Invalidate(full string, cause localcache.Cause) {
 	}
 }
 
-// deletionNotice handles the key that another node deletes to tell fail-safe of a deleted item or an emptied cache.
+// deletionNotice reports whether an invalidated key is a note key, and handles it. The invalidation of an item's own
+// key may mean an expiry, so FailSafe keeps its last good value. A node that deletes the item therefore also sets and
+// deletes a note key, which makes the other nodes drop that value. One note key stands for the whole cache. See
+// l2.Tombstones.
 func (m *member) deletionNotice(full string) bool {
 	key, rest, isNotice := strings.Cut(full, l2.NoteSuffix)
 	if isNotice && rest == l2.EveryKey && key == m.Keys.Prefix {
 		m.Node.Servers.RaiseAllMinWatermarks()
 		m.Emptied()
 	} else if isNotice {
-		m.Node.Servers.RaiseMinWatermark(key) // a lagging replica must not give fail-safe the value back
+		m.Node.Servers.RaiseMinWatermark(key) // a lagging replica could return the deleted value
 		m.Overwritten(key)
 	}
 	return isNotice
@@ -292,7 +298,8 @@ func (m *member) Emptied() {
 
 func (m *member) Flushed(why servers.FlushReason) {
 	if why == servers.FlushAll && m.Node.Servers.Capabilities().RegistersKeys {
-		m.lastGood.Flush() // the tombstones of missed deletions are gone
+		// With per-key tracking, FailSafe learns of deletions from tombstones in Redis. FLUSHALL has removed them.
+		m.lastGood.Flush()
 	}
 	m.feed.send(EventFlush, "", why.String(), nil)
 }

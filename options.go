@@ -37,56 +37,74 @@ const (
 // BusTopic is the topic on which clients announce changes over Options.Bus.
 const BusTopic = "nearcache"
 
-// AllKeys stands for the prefixes of a program whose keys have none in common. Pass it as the only prefix to Options.Prefixes,
-// [NewRueidis] or goredis.Attach. Every write to the server, in any database, then sends an invalidation to every node.
+// AllKeys stands for the prefixes of a program whose keys have none in common. Pass it as the only prefix to
+// Options.Prefixes, [NewRueidis] or goredis.Attach. Every write to the server, in any database, then sends an
+// invalidation to every node.
 //
-// It is no prefix for a cache or a mirror. Those would put its bytes before each key, and log a warning.
+// Its value is "\x00all keys". Do not use it as the prefix of a cache or a mirror, which would put those bytes before
+// each key and log a warning.
 const AllKeys = node.AllKeys
 
-// Options configure a Client. Set Redis and Prefixes, or Bus. The zero value of any other field means its default.
+// Options configure a Client. Most programs need only these fields:
+//
+//   - Redis and Prefixes, which are required unless Bus replaces Redis. [ParseURL] fills Redis from a URL.
+//   - MaxBytes, which is the memory for L1.
+//   - MaxStaleness, which is the staleness bound.
+//   - Logger, to see disconnects and other changes of state.
+//   - StartWithoutRedis, if the program must start during an outage of Redis.
+//
+// The zero value of any other field means its default. The [configuration reference] lists all defaults, ranges and
+// conflicts.
+//
+// [configuration reference]: https://github.com/go-nearcache/nearcache/blob/main/docs/configuration.md#options
 type Options struct {
 	// Redis says how to connect, as for rueidis.NewClient. Required; a client with Bus may leave it empty. InitAddress
-	// names a single server, or one or more nodes of a
-	// Redis Cluster. With Sentinel.MasterSet it names sentinels: the client follows their primary, and discovers the other sentinels.
-	// Sentinels use Sentinel.TLSConfig, not TLSConfig. [ParseURL] fills this field from a URL.
-	// For a single process without a server, package embedded supplies it.
+	// names a single server, or one or more nodes of a Redis Cluster. With Sentinel.MasterSet it names sentinels: the
+	// client follows their primary, and discovers the other sentinels. Sentinels use Sentinel.TLSConfig, not TLSConfig.
+	// [ParseURL] fills this field from a URL. For a single process without a server, package embedded supplies it.
 	//
-	// The client makes its data connections and its tracking connection from these options. It sets DisableCache and DisableRetry,
-	// because it has its own cache and its own retries. DisableRetry and RetryDelay apply only to [Client.Rueidis]. Where they are zero, the
-	// client sets Dialer.Timeout, Sentinel.Dialer.Timeout and ConnWriteTimeout (2 × RemoteTimeout), Sentinel.TopologyRefreshInterval (5 s),
-	// ReadBufferEachConn and WriteBufferEachConn (64 KiB).
+	// The client makes its data connections and its tracking connection from these options. It sets DisableCache and
+	// DisableRetry, because it has its own cache and its own retries. DisableRetry and RetryDelay apply only to
+	// [Client.Rueidis]. If the following fields are zero, the client sets them: Dialer.Timeout, Sentinel.Dialer.Timeout
+	// and ConnWriteTimeout (2 × RemoteTimeout), Sentinel.TopologyRefreshInterval (5 s), ReadBufferEachConn and
+	// WriteBufferEachConn (64 KiB).
 	//
-	// Connections are opened in the background within Dialer.Timeout, so a slow handshake serves later calls. Connections to one address
-	// share the result of AuthCredentialsFn until its RefreshAfter. A failed renewal closes no connection.
+	// Connections are opened in the background within Dialer.Timeout, so a handshake that is too slow for one call
+	// still serves later calls. Connections to one address share the result of AuthCredentialsFn until its
+	// RefreshAfter. A failed renewal closes no connection.
 	//
-	// ReadNodeSelector sends misses to replicas instead of primaries. The function gets a primary, first in the list, and its replicas,
-	// and picks one. It is called once, again when its choice is gone or unusable, and every ten seconds while its choice is the primary.
-	// With EnableReplicaAZInfo it also gets the availability zones. MaxStaleness, Fresh and read-your-writes still hold: what a replica
-	// has not applied yet is read from its primary. The replicas are those of the cluster, those that the sentinels know, or
-	// Standalone.ReplicaAddress. The commands of Client.Rueidis go to primaries. The ACL must allow INFO.
+	// ReadNodeSelector sends misses to replicas instead of primaries. The function gets a primary, first in the list,
+	// and its replicas, and picks one. It is called once, again when its choice is gone or unusable, and every ten
+	// seconds while its choice is the primary. With EnableReplicaAZInfo it also gets the availability zones.
+	// MaxStaleness, Fresh and read-your-writes still hold: what a replica has not applied yet is read from its primary.
+	// The replicas are those of the cluster, those that the sentinels know, or Standalone.ReplicaAddress. The commands
+	// of Client.Rueidis go to primaries. The ACL must allow INFO.
 	Redis rueidis.ClientOption
 
-	// FollowReplicas takes invalidations from a replica instead of the primary, whose writes get slower with each node that tracks it.
-	// Nodes spread over the replicas. With ReadNodeSelector a node follows the replica that it reads. All guarantees hold: what the
-	// replica cannot confirm in time is read from the primary. While no replica keeps up, the node follows the primary. Default false.
+	// FollowReplicas takes invalidations from a replica instead of the primary. Use it in a large fleet, because each
+	// node that tracks the primary slows the primary's writes. Nodes spread over the replicas. With ReadNodeSelector a
+	// node follows the replica that it reads. All guarantees hold: what the replica cannot confirm in time is read from
+	// the primary. While no replica keeps up, the node follows the primary. Default false.
 	//
-	// The replicas are those of the cluster, those that the sentinels know, or Redis.Standalone.ReplicaAddress. MaxStaleness must be at
-	// least 250 ms. The ACL must allow +info, +eval, and reads and writes of ~nearcache:beat*, the heartbeats that measure replica lag.
+	// The replicas are those of the cluster, those that the sentinels know, or Redis.Standalone.ReplicaAddress.
+	// MaxStaleness must be at least 250 ms. The ACL must allow +info, +eval, and reads and writes of ~nearcache:beat*,
+	// the heartbeats that measure replica lag.
 	FollowReplicas bool
 
-	// Prefixes are the key prefixes for which Redis sends this node invalidations. Required; none may be empty or begin with another.
-	// [Client.SetUntracked] suspends some of them. Each distinct prefix in a fleet slows every write a little, so prefer few and short ones.
-	// [AllKeys] tracks the whole database.
+	// Prefixes are the key prefixes for which Redis sends this node invalidations. Required; none may be empty or begin
+	// with another. [Client.SetUntracked] suspends some of them. Each distinct prefix in a fleet slows every write a
+	// little, so prefer few and short ones. [AllKeys] tracks the whole database.
 	Prefixes []string
 
-	// Bus carries invalidations between nodes, in place of tracking. For a client with Redis, see Tracking. With an empty Redis, a cache
-	// consists of L1 and the loader. Set and Delete announce the key on BusTopic, and the next read on each node loads it. After lost
-	// messages the node drops L1 and the values of FailSafe. Prefixes is optional. Clients may share a bus. Close it after them: a
-	// client whose bus is closed stops using L1. Default nil.
+	// Bus carries invalidations between nodes, in place of tracking. For a client with Redis, see Tracking. With an
+	// empty Redis, a cache consists of L1 and the loader. Set and Delete announce the key on BusTopic, and the next
+	// read on each node loads it. After lost messages the node drops L1 and the values of FailSafe. Prefixes is
+	// optional. Clients may share a bus. Close it after them: a client whose bus is closed stops using L1. Default nil.
 	//
-	// Unless Tracking is RequireBus, a change is seen when its message arrives, and nothing bounds that delay. A read with
-	// Fresh or MaxStaleness then goes to the loader. The loader's own reads of other caches may miss a change until its message arrives.
-	// While the broker is known to be down, writes return ErrPending, and a load is reused for MaxStaleness.
+	// Unless Tracking is RequireBus, a change is seen when its message arrives, and nothing bounds that delay. A read
+	// with Fresh or MaxStaleness then goes to the loader. The loader's own reads of other caches may miss a change
+	// until its message arrives. While the broker is known to be down, writes return ErrPending, and a load is reused
+	// for MaxStaleness.
 	Bus *broadcast.Bus
 
 	// MaxStaleness is how long after a key has changed in Redis a read may still return its old value. The bound counts
@@ -104,54 +122,60 @@ type Options struct {
 	// calls the loader after half its time, but not before a tenth of RemoteTimeout. Default 1 s.
 	RemoteTimeout time.Duration
 
-	// Tracking says where invalidations come from. Default RequireTracking: Open fails if Redis sends none. With Degrade the client
-	// then continues in the best available Mode: ModeBroadcast if Bus is set, else ModeTTL, or ModeOff with NoLocal. With Bus, all nodes
-	// announce the keys that they write, whether or not they are degraded.
+	// Tracking says where invalidations come from. Default RequireTracking: Open fails if Redis sends none. With
+	// Degrade the client then continues in the best available Mode: ModeBroadcast if Bus is set, else ModeTTL, or
+	// ModeOff with NoLocal. With Bus, all nodes announce the keys that they write, whether or not they are degraded.
 	//
-	// Health, Stats, telemetry (nearcache.tracking.mode) and one log line show the mode. The client keeps retrying tracking, and returns
-	// to it once it has seen the invalidation of a write.
+	// Health, Stats, telemetry (nearcache.tracking.mode) and one log line show the mode. The client keeps retrying
+	// tracking, and returns to it once it has seen the invalidation of a write.
 	//
-	// With [RequireBus], Bus takes the place of tracking, with or without Redis.
-	// With [RequireKeyTracking], Redis pushes only the keys that this node has read.
+	// With [RequireBus], Bus takes the place of tracking, with or without Redis. With [RequireKeyTracking], Redis sends
+	// invalidations only for the keys that this node has read.
 	Tracking TrackingPolicy
 
-	// DegradedTTL limits how long L1 keeps a value in ModeBroadcast and ModeTTL. In ModeTTL it is also the staleness bound.
-	// Default MaxStaleness; from 1 ms to 10 minutes, or NoLocal to turn L1 off. Only with Degrade.
+	// DegradedTTL limits how long L1 keeps a value in ModeBroadcast and ModeTTL. In ModeTTL it is also the staleness
+	// bound. Default MaxStaleness; from 1 ms to 10 minutes, or NoLocal to turn L1 off. Only with Degrade.
 	DegradedTTL time.Duration
 
-	// StartWithoutRedis lets Open succeed while Redis is unavailable or has no primary. Reads then go to the loader, writes fail, and
-	// Health says why. The client becomes coherent as soon as Redis is available. Default false: Open fails.
+	// StartWithoutRedis lets Open succeed while Redis is unavailable or has no primary. Reads then go to the loader,
+	// writes fail, and Health says why. The client becomes coherent as soon as Redis is available. Default false: Open
+	// fails.
 	//
-	// Open still fails on errors that waiting cannot cure, if the server is there to report them: wrong credentials, a missing ACL
-	// permission, no tracking, an unknown database, a TLS mismatch, an untrusted certificate, or the wrong kind of server.
-	// Later such errors appear in Health.
+	// Open still fails on errors that waiting cannot cure, if the server is there to report them: wrong credentials, a
+	// missing ACL permission, no tracking, an unknown database, a TLS mismatch, an untrusted certificate, or the wrong
+	// kind of server. Later such errors appear in Health.
 	StartWithoutRedis bool
 
-	// UnorderedReads lets the drop-in clients answer from L1 right after any lock, pop, stream read, script or transaction. Default false:
-	// the reads that follow see every write that preceded the command, and go to Redis until a fence has ended. Prefer UnorderedPrefixes.
+	// UnorderedReads lets the drop-in clients answer from L1 right after any lock, pop, stream read, script or
+	// transaction. Default false: the next reads see every earlier write. They go to Redis until a fence (see
+	// [Client.Fence]) has ended. That keeps a read-modify-write under a Redis lock correct. Prefer UnorderedPrefixes.
 	UnorderedReads bool
 
-	// UnorderedPrefixes is UnorderedReads for the keys and Pub/Sub channels with these prefixes, such as those of a rate limiter.
-	// Default: none. Never list the keys of locks. A command or transaction still orders reads if it names another key too, or no key.
-	// "rate:*" means "rate:".
+	// UnorderedPrefixes is UnorderedReads for the keys and Pub/Sub channels with these prefixes, such as those of a
+	// rate limiter. Default: none. Never list the keys of locks. A command or transaction still orders reads if it
+	// names another key too, or no key. "rate:*" means "rate:".
 	UnorderedPrefixes []string
 
 	// OnDisconnect is the policy while the tracking connection is down. Default BypassLocal.
 	OnDisconnect DisconnectPolicy
 
-	// StaleLimit bounds the staleness that ServeStale accepts. Default 0, but ServeStale requires it; from MaxStaleness to 24 hours.
+	// StaleLimit bounds the staleness that ServeStale accepts. Default 0, but ServeStale requires it; from MaxStaleness
+	// to 24 hours.
 	StaleLimit time.Duration
 
-	// Verify compares a sample of hits with Redis in the background, to check the guarantee in production. A wrong entry is evicted,
-	// logged, and counted in CacheStats.Verify and in telemetry (nearcache.verifications, nearcache.verification.age). Default: off.
+	// Verify compares a sample of hits with Redis in the background, to check the guarantee in production. A wrong
+	// entry is evicted, logged, and counted in CacheStats.Verify and in telemetry (nearcache.verifications,
+	// nearcache.verification.age). Default: off.
 	Verify Verify
 
-	// Canary is how often this client writes a key of its own and waits for its invalidation. The key is the first prefix followed by
-	// "nearcache:canary:" and a random name. The delay is recorded in nearcache.invalidation.lag and LinkStats.CanaryLag. If the push
-	// arrives neither within MaxStaleness nor by the end of a fence after that, the tracking connection is dropped. Health shows the
-	// reason until a new one is live. Default 0: never; from 10 ms to 1 hour.
+	// Canary is how often this client writes a key of its own and waits for its invalidation. The key is the first
+	// prefix followed by "nearcache:canary:" and a random name. The delay is recorded in nearcache.invalidation.lag and
+	// LinkStats.CanaryLag. If the invalidation is later than MaxStaleness, the client fences. If it is still missing
+	// then, the client drops the tracking connection. Health shows the reason until a new one is live. Default 0:
+	// never; from 10 ms to 1 hour.
 	//
-	// Each push goes to all nodes, so n nodes cause n² pushes per interval. The ACL must allow writing the key.
+	// Each invalidation goes to all nodes, so n nodes cause n² invalidations per interval. The ACL must allow writing
+	// the key.
 	Canary time.Duration
 
 	// Name distinguishes this client from others of the process in telemetry, as nearcache.name. Default "default".
@@ -167,7 +191,8 @@ type Options struct {
 	// Propagator carries trace context between nodes. Default: OpenTelemetry's global.
 	Propagator propagation.TextMapPropagator
 
-	// TraceKeys adds the key to the span of each Get that misses L1, as nearcache.key. Default: no key leaves the process.
+	// TraceKeys adds the key to the span of each Get that misses L1, as nearcache.key. Default: no key leaves the
+	// process.
 	TraceKeys bool
 
 	// Testing holds options for tests. Leave it out in production. Default: none.
@@ -178,21 +203,24 @@ type Options struct {
 	// Deprecated: a value is visible in L1 as soon as it is stored, without this option.
 	SettleFills bool
 
-	// Logger gets one line for each change of state. Examples are a lost or restored tracking connection, a value that does not decode, or a
-	// finding of Verify. It never gets a value or a secret. Default: only warnings about the program, to slog.Default().
-	// Those are mistakes, loader failures that no caller sees, and advice, each once per cache and cause.
+	// Logger gets one line for each change of state. Examples are a lost or restored tracking connection, a value that
+	// does not decode, or a finding of Verify. It never gets a value or a secret. Default: only warnings about the
+	// program, to slog.Default(). Those are mistakes, loader failures that no caller sees, and advice, each once per
+	// cache and cause.
 	Logger *slog.Logger
 }
 
-// A DisconnectPolicy says what a read does while the tracking connection is down, and this node receives no invalidations.
+// A DisconnectPolicy says what a read does while the tracking connection is down, and this node receives no
+// invalidations.
 type DisconnectPolicy int
 
 const (
 	// BypassLocal reads from Redis and stores nothing in L1. It is the default: slower, and never stale.
 	BypassLocal DisconnectPolicy = iota
-	// ServeStale keeps serving what L1 held at the disconnect. An entry is served until Options.StaleLimit has passed since the last
-	// confirmed heartbeat, or until the node has reread it over a new connection. Other reads work as with BypassLocal. If StaleLimit
-	// equals MaxStaleness, no read is staler than with BypassLocal, and a short disconnect goes unnoticed.
+	// ServeStale keeps serving what L1 held at the disconnect. An entry is served until Options.StaleLimit has passed
+	// since the last confirmed heartbeat, or until the node has reread it over a new connection. Other reads work as
+	// with BypassLocal. If StaleLimit equals MaxStaleness, no read is staler than with BypassLocal, and a short
+	// disconnect goes unnoticed.
 	ServeStale
 	// FailReads returns ErrDisconnected.
 	FailReads
@@ -204,23 +232,24 @@ func (p DisconnectPolicy) String() string { return nameOf(p, "BypassLocal", "Ser
 type TrackingPolicy int
 
 const (
-	// RequireTracking lets Redis push every change under Options.Prefixes. It is the default. If the server, a proxy or
-	// the ACL prevents that, Open fails with the reason. If tracking is lost later, Options.OnDisconnect applies.
+	// RequireTracking makes Redis send an invalidation for every change under Options.Prefixes. It is the default. If
+	// the server, a proxy or the ACL prevents that, Open fails with the reason. If tracking is lost later,
+	// Options.OnDisconnect applies.
 	RequireTracking TrackingPolicy = iota
-	// Degrade is RequireTracking while Redis pushes. Otherwise the client continues in the best available Mode,
-	// reports it, and returns to ModeTracking as soon as possible.
+	// Degrade is RequireTracking while Redis sends invalidations. Otherwise the client continues in the best available
+	// Mode, reports it, and returns to ModeTracking as soon as possible.
 	Degrade
-	// RequireBus takes invalidations from Options.Bus instead of Redis, which is optional then. MaxStaleness, Fresh, Fence and OnDisconnect
-	// apply to the bus, and cover every write that has returned nil on a node with this setting. A write that the broker has not accepted
-	// returns ErrPending. Other programs' writes to Redis are not seen.
+	// RequireBus takes invalidations from Options.Bus instead of Redis, which is optional then. MaxStaleness, Fresh,
+	// Fence and OnDisconnect apply to the bus, and cover every write that has returned nil on a node with this setting.
+	// A write that the broker has not accepted returns ErrPending. Other programs' writes to Redis are not seen.
 	//
-	// Open waits for the broker, and fails if the transport has no fence: see [broadcast.Subscription.Fence]. Mirrors, drop-in clients,
-	// replicas, Canary, Verify and SetUntracked need tracking.
+	// Open waits for the broker, and fails if the transport has no fence: see [broadcast.Subscription.Fence]. Mirrors,
+	// drop-in clients, replicas, Canary, Verify and SetUntracked need tracking.
 	RequireBus
-	// RequireKeyTracking is RequireTracking for a large fleet: Redis pushes a key only to the nodes that have read it.
-	// The guarantees and the stored formats are the same, so a fleet can switch one node at a time.
-	// Redis needs about 110 bytes for each key that was read, and the node refills L1 after every reconnect.
-	// A miss without a loader takes a second round trip if the key exists.
+	// RequireKeyTracking is RequireTracking for a large fleet: Redis sends a key's invalidation only to the nodes that
+	// have read the key (per-key tracking). The guarantees and the stored formats are the same, so a fleet can switch
+	// one node at a time. Redis needs about 110 bytes for each key that was read, and the node refills L1 after every
+	// reconnect. A miss without a loader takes a second round trip if the key exists.
 	//
 	// Mirrors, drop-in clients, replicas and Config.SourceLag need RequireTracking.
 	RequireKeyTracking
@@ -238,9 +267,10 @@ const DefaultVerifyPerSecond = 10
 
 // Verify says how many hits are compared with Redis: see Options.Verify. The zero value compares nothing.
 //
-// A comparison reads the value from Redis and then fences, so L1 has received every earlier invalidation. If L1 still holds a different
-// value, an invalidation was lost. A concurrent write never looks like that, so every alarm is real. The cause may be the server, a proxy
-// or this library. It may also be a change without an invalidation (SWAPDB), or a program that modified a value that it had read.
+// A comparison reads the value from Redis and then fences, so L1 has received every earlier invalidation. If L1 still
+// holds a different value, an invalidation was lost. A concurrent write would have evicted the value by then, so every
+// alarm is real. The cause may be the server, a proxy or this library. It may also be a change without an invalidation
+// (SWAPDB), or a program that modified a value that it had read.
 //
 // Values are compared by their encoding or, if the codec is not deterministic, with reflect.DeepEqual.
 type Verify struct {
@@ -259,20 +289,22 @@ type Verify struct {
 
 // Testing holds options that only tests need. The clients of package nearcachetest set them.
 type Testing struct {
-	// CompareValues logs each part of a value that does not survive the codec. Default false: only a sample of values is compared.
+	// CompareValues logs each part of a value that changes when the codec encodes and decodes it. Default false: only a
+	// sample of values is compared.
 	CompareValues bool
 
-	// ImitateRedis passes each loaded value through the codec on a client without Redis (see Options.Bus), as a client with Redis does.
-	// So a test sees what production returns. Config.RefreshAhead and StaleWhileRevalidate are then accepted and ignored.
-	// Default false: readers get what the loader returned.
+	// ImitateRedis passes each loaded value through the codec on a client without Redis (see Options.Bus), as a client
+	// with Redis does. So a test sees what production returns. Config.RefreshAhead and StaleWhileRevalidate are then
+	// accepted and ignored. Default false: readers get what the loader returned.
 	ImitateRedis bool
 }
 
-// connectionBuffer is an eighth of rueidis's default, with which four connections would need 4 MiB beside Options.MaxBytes.
-// Longer messages bypass the buffers.
+// connectionBuffer is the size of each connection's read buffer and write buffer. rueidis's default is eight times as
+// large, so four connections would need 4 MiB on top of Options.MaxBytes. Longer messages bypass the buffers.
 const connectionBuffer = 64 << 10
 
-// maxRingScale allows 16 million queued commands for each connection. rueidis allocates the queue at once, and panics if it cannot.
+// maxRingScale allows 16 million queued commands for each connection. rueidis allocates the queue at once, and panics
+// if it cannot.
 const maxRingScale = 24
 
 func (o Options) withDefaults() Options {
@@ -305,18 +337,21 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// withoutRedis reports whether L1 and the loader are all there is.
+// withoutRedis reports whether the client has a bus and no Redis, so that its caches consist of L1 and the loader.
 func (o Options) withoutRedis() bool { return o.Bus != nil && len(o.Redis.InitAddress) == 0 }
 
 // encodes reports whether values pass through the codec.
 func (o Options) encodes() bool { return !o.withoutRedis() || o.Testing.ImitateRedis }
 
-// leastFollowing is the tightest bound that a healthy replica can confirm: its watermark is about 100 ms and two heartbeats old.
+// leastFollowing is the lowest MaxStaleness with FollowReplicas. Even a healthy replica can only confirm the writes
+// that are about 100 ms and two heartbeats old.
 const leastFollowing = 250 * time.Millisecond
 
 func (o Options) readsReplicas() bool { return o.Redis.ReadNodeSelector != nil }
 
-// heartbeat is short enough that one missed heartbeat does not make reads wait for a fence. A replica needs two more to confirm a write.
+// heartbeat returns the interval between heartbeats. After one missed heartbeat, the last confirmation is still within
+// MaxStaleness, so L1 goes on serving. With replicas the interval is halved, because confirming a write takes two more
+// heartbeats.
 func (o Options) heartbeat() time.Duration {
 	if o.readsReplicas() || o.FollowReplicas {
 		return max(min(o.MaxStaleness/8, time.Second), time.Millisecond)
@@ -324,7 +359,8 @@ func (o Options) heartbeat() time.Duration {
 	return min(o.MaxStaleness/4, time.Second)
 }
 
-// needsBroadcast is the rule for a setting that relies on the pushes of keys that the node has not read.
+// needsBroadcast is the error text for a setting that needs BCAST tracking, because it relies on invalidations of keys
+// that the node has not read.
 const needsBroadcast = "conflicts with RequireKeyTracking: it needs the invalidations of all keys, " +
 	"so leave it out, or set Options.Tracking to RequireTracking"
 
@@ -359,7 +395,9 @@ func (o Options) validate() error {
 		{redis.RingScaleEachConn > maxRingScale, "Redis.RingScaleEachConn", redis.RingScaleEachConn,
 			fmt.Sprintf("is an exponent of 2, and must be at most %d", maxRingScale)},
 		{redis.SelectDB < 0 && !without, "Redis.SelectDB", redis.SelectDB, "must not be negative"},
-		within("RemoteTimeout", o.RemoteTimeout, time.Millisecond, time.Minute), // before the timeouts that derive from it
+		// The dial timeouts default to a multiple of RemoteTimeout. It is checked first, so that the error names the
+		// field that the user has set.
+		within("RemoteTimeout", o.RemoteTimeout, time.Millisecond, time.Minute),
 		{redis.Dialer.Timeout < 0 && !without, "Redis.Dialer.Timeout", redis.Dialer.Timeout, "must not be negative"},
 		{redis.Sentinel.MasterSet != "" && redis.Sentinel.Dialer.Timeout < 0, "Redis.Sentinel.Dialer.Timeout",
 			redis.Sentinel.Dialer.Timeout, "must not be negative"},
@@ -470,7 +508,7 @@ type rule struct {
 	text   string // what the field must be, and why
 }
 
-// within is the rule for a duration with bounds.
+// within returns the rule that a duration must be from shortest to longest.
 func within(field string, d, shortest, longest time.Duration) rule {
 	return rule{d < shortest || d > longest, field, d, errs.Range(d, shortest, longest)}
 }

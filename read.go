@@ -17,16 +17,19 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Get returns the item from L1, else from Redis, else from the loader. If there is no such item, the error is ErrNotFound.
-// A failed load returns the loader's error, and an outage that no loader covers returns ErrUnavailable. Get can also
-// fail with the error of ctx, ErrInvalidKey, ErrClosed and others: docs/errors.md lists them.
+// Get returns the item from L1, else from Redis, else from the loader. If there is no such item, the error is
+// ErrNotFound. A failed load returns the loader's error, and an outage that no loader covers returns ErrUnavailable.
+// Get can also fail with the error of ctx, ErrInvalidKey, ErrClosed and others: see the [list of errors].
 //
-// Without options, Get never returns a value that had been overwritten more than Options.MaxStaleness before the call began,
-// whatever delayed the network, the server or this process.
+// Without options, Get never returns a value that had been overwritten more than Options.MaxStaleness before the call
+// began, whatever delayed the network, the server or this process.
 //
-// A hit in L1 succeeds even if ctx has ended. Otherwise Get returns by the deadline of ctx, whatever is slow. The end of ctx does not end
-// a load that others may need. After a cancellation without a deadline, Get may wait for its own round trip, for at most Options.RemoteTimeout.
-// A load that must not outlive the request is the exception: Get cancels it and waits for it. See Config.RequestScoped.
+// A hit in L1 succeeds even if ctx has ended. Otherwise Get returns by the deadline of ctx, whatever is slow. The end
+// of ctx does not end a load that others may need. After a cancellation without a deadline, Get may wait for its own
+// round trip, for at most Options.RemoteTimeout. A load that must not outlive the request is the exception: Get cancels
+// it and waits for it. See Config.RequestScoped.
+//
+// [list of errors]: https://github.com/go-nearcache/nearcache/blob/main/docs/errors.md
 func (c *Cache[V]) Get(ctx context.Context, key string, options ...ReadOption) (V, error) {
 	hit, value, err := c.core.get(ctx, key, readOptions(options))
 	if hit != nil {
@@ -61,7 +64,7 @@ func (c *cache) getItem(
 	return c.reads.Get(ctx, c.reads.Look(key, q), q, load)
 }
 
-// forReader returns the reader's copy of an answer.
+// forReader converts the result of a read to V, and applies Config.Clone if it is set.
 func forReader[V any](value erased.Value, err error, clone *func(V) V) (none V, _ error) {
 	if err != nil {
 		return none, err
@@ -69,18 +72,21 @@ func forReader[V any](value erased.Value, err error, clone *func(V) V) (none V, 
 	return readthrough.CopyForReader(erased.As[V](value), clone), nil
 }
 
-// GetFunc is [Cache.Get] with a loader for this call in place of Config.Load. Use it for a source that only the caller knows,
-// such as a tenant's database or a client that is logged in as a user.
+// GetFunc is [Cache.Get] with a loader for this call in place of Config.Load. Use it for a data source that only the
+// caller knows, such as a tenant's database or a client that is logged in as a user.
 //
 //	order, err := orders.GetFunc(ctx, "42", tenant.Order)
 //
-// As with Config.Load, the readers of a key share one load and its result, on all nodes. So all loaders of a
-// key must return the same item. The load may outlive the call, and a refresh that this read starts also calls load.
-// Set Config.RequestScoped if load captures anything that ends with the request, such as a transaction or a *gin.Context.
+// As with Config.Load, the readers of a key share one load and its result, on all nodes. So all loaders of a key must
+// return the same item. The load may outlive the call, and a refresh that this read starts also calls load. Set
+// Config.RequestScoped if load captures anything that ends with the request, such as a transaction or a *gin.Context.
 //
-// GetMany, and loads that no reader starts, such as those of RefreshInvalidated, call Config.Load. A cache that is read only
-// with GetFunc needs no Config.Load, also with RefreshAhead or StaleWhileRevalidate, unless its client has no Redis.
-// From its first GetFunc, the cache has a loader for Health.Serving and for pending invalidations: see docs/errors.md.
+// GetMany, and loads that no reader starts, such as those of RefreshInvalidated, call Config.Load. A cache that is read
+// only with GetFunc needs no Config.Load, also with RefreshAhead or StaleWhileRevalidate, unless its client has no
+// Redis. After its first GetFunc, the cache counts as having a loader, for Health.Serving and for
+// [pending invalidations].
+//
+// [pending invalidations]: https://github.com/go-nearcache/nearcache/blob/main/docs/errors.md#pending-invalidations
 func (c *Cache[V]) GetFunc(
 	ctx context.Context, key string, load func(ctx context.Context, key string) (V, error), options ...ReadOption,
 ) (V, error) {
@@ -92,20 +98,21 @@ func (c *Cache[V]) GetFunc(
 type Item[V any] struct {
 	Value V
 
-	// Stale means that the value is served beyond every bound, by Config.FailSafe or by Options.OnDisconnect: ServeStale.
-	// A value is also stale if its loader read such a value from another cache, or if one of its tags is stale.
-	// GetItem also sets Stale beside ErrNotFound, if the absence is stale.
+	// Stale means that the value may be older than the staleness bound, because of Config.FailSafe or
+	// Options.OnDisconnect: ServeStale. A value is also stale if its loader read such a value from another cache, or if
+	// one of its tags is stale. GetItem also sets Stale beside ErrNotFound, if the not-found result is stale.
 	Stale bool
 
-	// Revalidating means that Config.StaleWhileRevalidate serves the value past its TTL while it is reloaded. The value is as
-	// coherent as any other. Only hits in L1 report this.
+	// Revalidating means that Config.StaleWhileRevalidate serves the value past its TTL while it is reloaded. The value
+	// is as coherent as any other. Only hits in L1 report this.
 	Revalidating bool
 
-	// Age is how long ago a stale value was known to be good. That is when it was read from Redis or the source. With
+	// Age is how long ago a stale value was known to be good. That is when it was read from Redis or the database. With
 	// ServeStale, it is when the tracking connection last confirmed it.
 	Age time.Duration
 
-	// Reason is why a stale value was served: the loader's error, a read that reached SoftTimeout or its deadline, or ErrDisconnected.
+	// Reason is why a stale value was served: the loader's error, a read that reached SoftTimeout or its deadline, or
+	// ErrDisconnected.
 	Reason error
 }
 
@@ -119,12 +126,12 @@ func itemForReader[V any](a readthrough.Result, clone *func(V) V) (Item[V], erro
 	return Item[V]{Value: value, Stale: a.Stale, Revalidating: a.Revalidating, Age: a.Age, Reason: a.Reason}, err
 }
 
-// GetMany returns the items that exist, by key. It reads what L1 lacks from Redis, in as few round trips as the size allows,
-// and loads the rest, several keys at a time. A key without an item is not in the map.
+// GetMany returns the items that exist, by key. It reads what L1 lacks from Redis, in as few round trips as the size
+// allows, and loads the rest, several keys at a time. A key without an item is not in the map.
 //
-// If some keys fail, the map holds the others. The error joins a KeyError for each failed key, and its text names ten.
-// Options and bounds are those of Get. Options.RemoteTimeout applies to each round trip. When ctx ends, running loads
-// go on for later readers, and queued ones that no reader waits for are dropped.
+// If some keys fail, the map holds the others. The error joins a KeyError for each failed key, and its text names the
+// first ten. Options and bounds are those of Get. Options.RemoteTimeout applies to each round trip. When ctx ends,
+// running loads go on for later readers, and queued loads that no reader waits for are dropped.
 func (c *Cache[V]) GetMany(ctx context.Context, keys []string, options ...ReadOption) (map[string]V, error) {
 	items := make(map[string]V, len(keys))
 	return items, c.core.getMany(ctx, keys, readOptions(options), readthrough.Into(items, c.clone))
@@ -134,7 +141,7 @@ func (c *cache) getMany(ctx context.Context, keys []string, o readthrough.Option
 	return c.joinFailures(keyErrors{}, c.reads.GetMany(ctx, keys, o, yield).Failures)
 }
 
-// joinFailures returns the error of a batch. failed has the keys that failed before it.
+// joinFailures returns the error of a batch. failed has the keys that failed before the batch was read.
 func (c *cache) joinFailures(failed keyErrors, failures []readthrough.Failure) error {
 	for _, failure := range failures {
 		failed.add(c.reads.Keys.User(failure.Key), failure.Err)
@@ -142,9 +149,10 @@ func (c *cache) joinFailures(failed keyErrors, failures []readthrough.Failure) e
 	return failed.orNil()
 }
 
-// Warm reads items into L1, and from the source into Redis if necessary. Use it so that a new node does not start empty.
-// It reads like GetMany, in paced batches, and skips items that do not exist. If some items fail, it still reads the others.
-// The error then joins a KeyError for each of the first hundred. A batch that L1 lacks costs a fence, and a loaded item one more read of Redis.
+// Warm reads items into L1, and from the database into Redis if necessary. Use it so that a new node does not start
+// empty. It reads like GetMany, in paced batches, and skips items that do not exist. If some items fail, it still reads
+// the others. The error then joins a KeyError for each of the first hundred. A batch that L1 lacks costs a fence, and a
+// loaded item one more read of Redis.
 func (c *Cache[V]) Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
 	return c.core.warm(ctx, keys, options)
 }
@@ -178,9 +186,10 @@ func (c *cache) warm(ctx context.Context, keys iter.Seq[string], options BulkOpt
 	return failed.orNil()
 }
 
-// Previous returns, inside Config.Load, the item's previous value if this node knows one. That is the value that a refresh
-// replaces (RefreshAhead, StaleWhileRevalidate), or the one that Config.FailSafe remembers. A loader can validate it against its
-// source, by an ETag or a version, and return it again. If there is none, or it has another type, ok is false.
+// Previous returns, inside Config.Load, the item's previous value if this node knows one. That is the value that a
+// refresh replaces (RefreshAhead, StaleWhileRevalidate), or the one that Config.FailSafe remembers. A loader can
+// validate it against the database, by an ETag or a version, and return it again. If there is none, or it has another
+// type, ok is false.
 func Previous[V any](ctx context.Context) (previous V, ok bool) { return readthrough.Previous[V](ctx) }
 
 // A ReadOption changes one read: [Fresh], [MaxStaleness], or a constant of [Bypass].
@@ -203,8 +212,9 @@ func (d stalenessOption) apply(o readthrough.Options) readthrough.Options {
 	return o
 }
 
-// Fresh makes a read linearizable with respect to the Redis server that owns its key. The read returns no value that had been
-// overwritten when it began. It costs two small round trips, shared by all concurrent reads. L1 still serves an unchanged value.
+// Fresh makes a read linearizable with respect to the Redis server that owns its key. The read returns no value that
+// had been overwritten when it began. It costs two small round trips, shared by all concurrent reads. L1 still serves
+// an unchanged value.
 func Fresh() ReadOption { return stalenessOption(readpolicy.Fresh) }
 
 // MaxStaleness replaces Options.MaxStaleness for one read. Zero or less means Fresh.
@@ -221,28 +231,29 @@ func MaxStaleness(d time.Duration) ReadOption {
 //	user, err := users.Get(ctx, "42", nearcache.BypassL1)
 //	users.SetBypass(nearcache.BypassL1 | nearcache.NoStore)
 //
-// Bypass affects only reads. Set, Update, Touch, Delete and Clear work as always, because a write without an invalidation would
-// leave every node with the old value.
+// Bypass affects only reads. Set, Update, Touch, Delete and Clear work as always, because a write without an
+// invalidation would leave every node with the old value.
 type Bypass uint8
 
 const (
-	// BypassL1 reads from Redis, or from the loader if Redis has nothing, whatever L1 holds. L1 then stores the result. Use it to
-	// compare the tiers: it costs as much as a miss. To avoid a stale value, use [Fresh] instead. A [Tagged] still reads its tags from L1.
+	// BypassL1 reads from Redis, or from the loader if Redis has nothing, whatever L1 holds. L1 then stores the result.
+	// Use it to compare the tiers: it costs as much as a miss. To avoid a stale value, use [Fresh] instead. A [Tagged]
+	// still reads its tags from L1.
 	BypassL1 Bypass = 1 << iota
-	// BypassRedis neither reads nor writes Redis. The read returns what L1 holds within the bound, or else calls the loader for
-	// itself, without a lease. So concurrent readers each call the loader. The result is not stored, because nothing would
-	// invalidate it. FailSafe applies, except for its SoftTimeout, and for values that a connected node would first check for a
-	// missed deletion. Without a loader, a miss in L1 fails with ErrUnavailable.
-	// On a client without Redis the read also stores nothing.
+	// BypassRedis neither reads nor writes Redis. The read returns what L1 holds within the staleness bound, or else
+	// calls the loader for itself, without a lease. So concurrent readers each call the loader. The result is not
+	// stored, because nothing would invalidate it. FailSafe applies, but without SoftTimeout. It does not return a
+	// value that the node would first have to check in Redis for a missed deletion. Without a loader, a miss in L1
+	// fails with ErrUnavailable. On a client without Redis the read also stores nothing.
 	BypassRedis
 	// BypassStores is NoStore.
 	//
 	// Deprecated: use NoStore.
 	BypassStores
 
-	// NoStore reads from L1, Redis or the loader, in this order, and stores the result nowhere. The read takes no lease and starts
-	// no refresh. It calls the loader for itself, even while another load of the key runs. Use it for tools and batch jobs that
-	// should not fill the caches, and for processes that must not write.
+	// NoStore reads from L1, Redis or the loader, in this order, and stores the result nowhere. The read takes no lease
+	// and starts no refresh. It calls the loader for itself, even while another load of the key runs. Use it for tools
+	// and batch jobs that should not fill the caches, and for processes that must not write.
 	NoStore = BypassStores
 
 	bypassAll = Bypass(readthrough.Bypass)
@@ -267,8 +278,9 @@ func (b Bypass) String() string {
 	return cmp.Or(strings.Join(set, "|"), "none")
 }
 
-// SetBypass applies b to all reads of this cache on this node, until the next call of this method or of [Client.SetBypass].
-// 0 ends the bypass, and unknown flags are ignored. Use it during an incident, or to measure what a tier is worth.
+// SetBypass applies b to all reads of this cache on this node, until the next call of this method or of
+// [Client.SetBypass]. 0 ends the bypass, and unknown flags are ignored. Use it during an incident, or to measure what a
+// tier is worth.
 func (c *Cache[V]) SetBypass(b Bypass) { c.core.setBypass(b) }
 
 func (c *cache) setBypass(b Bypass) { c.member.SetBypass(uint8(b)) }

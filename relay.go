@@ -16,21 +16,29 @@ import (
 	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
-// SourceStats is the state of the relays that deliver a database's changes through this client: see package source. Apart from
-// Failures, it is zero while no relay runs. A relay reads the state of its database every 2 s by default, and at least every 10 s.
+// SourceStats is the state of the relays that deliver a database's changes through this client: see package source.
+// Apart from Failures, it is zero while no relay runs. A relay reads the state of its database every 2 s by default,
+// and at least every 10 s.
 type SourceStats struct {
-	Relays    int           `json:"relays"`             // running now
-	OldestAge time.Duration `json:"oldest_age_ns"`      // of the oldest change that waits for these relays; 0 if none does
-	Failures  uint64        `json:"failures"`           // failed attempts since Open
-	Error     string        `json:"error,omitempty"`    // why a relay is failing now
-	Unclaimed int           `json:"unclaimed"`          // changes to keys of no known cache, which are not delivered; counted up to 10,000
-	Problems  []string      `json:"problems,omitempty"` // such as a watched table that lost its trigger, each with the remedy
+	Relays int `json:"relays"` // running now
+
+	// OldestAge is the age of the oldest change that waits for these relays, or 0 if no change waits.
+	OldestAge time.Duration `json:"oldest_age_ns"`
+
+	Failures uint64 `json:"failures"`        // failed attempts since Open
+	Error    string `json:"error,omitempty"` // why a relay is failing now
+
+	// Unclaimed counts the changes to keys of no known cache, up to 10,000. Those changes are not delivered.
+	Unclaimed int `json:"unclaimed"`
+
+	// Problems are faults of the set-up, such as a watched table that has lost its trigger. Each names its remedy.
+	Problems []string `json:"problems,omitempty"`
 }
 
-// lateChange is the age at which an undelivered change becomes Health.Reason.
+// lateChange is how long a change of the database may wait for a relay before Health.Reason reports it.
 const lateChange = 10 * time.Second
 
-// reason returns the worst trouble, or "".
+// reason returns the most serious problem of the relays, for Health.Reason, or "".
 func (s SourceStats) reason() string {
 	switch {
 	case s.Error != "":
@@ -48,7 +56,7 @@ func (s SourceStats) reason() string {
 // A relayClient is a Client as package source sees it. It implements relay.Client.
 type relayClient client
 
-// self returns the Client that another type embeds.
+// self lets extension.RelayClientOf find the Client, also inside a user's type that embeds it.
 func (c *Client) self() *Client { return c }
 
 func (c *relayClient) Join() *relay.Member { return c.node.Relays.Join() }
@@ -110,7 +118,9 @@ func (c *relayClient) Step(ctx context.Context, sweep *relay.Sweep, deadline tim
 	return c.unlink(ctx, sweep, deadline)
 }
 
-// unlink is one step of l2.Scanner.EmptyPrefix, for the keys that a sweep names.
+// unlink scans Redis until the deadline, and deletes the keys that match the sweep, for example after a TRUNCATE. It
+// saves its position in sweep.Cursor, so that the next call continues there. It is a resumable form of
+// l2.Scanner.EmptyPrefix.
 func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline time.Time) error {
 	pattern, err := regexp.Compile(sweep.Pattern)
 	if err != nil {
@@ -135,7 +145,7 @@ func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline t
 		}
 		_, err := batch.Unlink(ctx, keys)
 		if err == nil {
-			_ = c.node.Announce(ctx, keys) // Swept covers a failure
+			_ = c.node.Announce(ctx, keys) // if this fails, Swept below still clears L1 on all nodes
 		}
 		return err
 	}}
@@ -143,7 +153,7 @@ func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline t
 		scan.Cursors = nil
 	}
 	done, err := c.node.Remote.Scanner.Sweep(ctx, &scan)
-	encoded, _ := json.Marshal(scan.Cursors) // strings and numbers
+	encoded, _ := json.Marshal(scan.Cursors) // cannot fail: it holds only strings and numbers
 	sweep.Cursor = string(encoded)
 	if done {
 		err = errs.Join(markEmptied(), c.node.Remote.Swept(ctx))

@@ -32,8 +32,8 @@ const rueidisName = "rueidis"
 //   - Reads of one key never go back in time, whether they use DoCache or Do. After a lock, a pop, a stream read, a
 //     script, a transaction or a Pub/Sub message, reads see every write that preceded it: see
 //     Options.UnorderedPrefixes.
-//   - While fills are not hit, L1 stores fewer replies, and only after repeated reads. Replies to the other misses have
-//     no CacheTTL.
+//   - If cached replies are seldom read again, L1 stores fewer replies, and only after repeated reads. Replies to the
+//     other misses have no CacheTTL.
 //   - The ttl argument and the key's remaining TTL limit how long a reply is served. IsCacheHit, CacheTTL, CachePTTL
 //     and CachePXAT work as in rueidis. Cacheable.ToStaticTTL has no effect. A missing key is cached like any reply.
 //     The only cached error is WRONGTYPE.
@@ -44,8 +44,9 @@ const rueidisName = "rueidis"
 // Writes:
 //
 //   - A write through the returned client evicts its keys before it is sent and again after its reply, so that client
-//     reads its own writes. That includes transactions in Dedicated, and the declared keys of scripts. The push evicts
-//     keys that a script computes. DoStream is not included, because its end is not visible.
+//     reads its own writes. That includes transactions in Dedicated, and the declared keys of scripts. A key that a
+//     script computes is evicted when Redis's invalidation arrives. DoStream is not included, because its end is not
+//     visible.
 //   - Each call of [NewRueidis] makes its own L1. Two such clients see each other's writes within the staleness bound,
 //     even in one process. A lock or a message orders only the reads of the client that saw it.
 //   - Options.Redis.OnInvalidations is called for every change under Options.Prefixes, after L1 has evicted the key.
@@ -58,10 +59,11 @@ const rueidisName = "rueidis"
 //     after a network error or LOADING, and in a cluster after TRYAGAIN or CLUSTERDOWN. Each attempt of a cached read
 //     counts as a miss.
 //   - They are also retried while the address leads to a replica, which rueidis would read.
-//   - ErrDisconnected is not retried. With Options.StartWithoutRedis, nothing is retried before Redis was first reached.
+//   - ErrDisconnected is not retried. With Options.StartWithoutRedis, nothing is retried before Redis was first
+//     reached.
 //
 // The helpers of rueidis, such as MSetNX, MDel and MGetCache, give this client a pipeline where they would send one
-// command. docs/migrating.md and docs/limits.md list the differences.
+// command. [NewRueidis] lists the differences.
 //
 // Blocking commands, subscriptions, Dedicated, streams and Nodes work as in rueidis, and outlast a stall of Redis. A
 // message handler may read through the client. Close also closes this client, and later calls fail with
@@ -73,7 +75,8 @@ func (c *Client) Rueidis() (rueidis.Client, error) { return c.core.Rueidis() }
 
 func (c *client) Rueidis() (rueidis.Client, error) { return c.dropIn(rueidisSettings{}) }
 
-// dropIn returns the drop-in client for the program.
+// dropIn returns the drop-in client that the program will use. From then on, Health.Reason reports an unknown version
+// of rueidis.
 func (c *client) dropIn(settings rueidisSettings) (rueidis.Client, error) {
 	wrapped, err := c.ensureDropIn(settings)
 	if err != nil {
@@ -90,7 +93,8 @@ func (c *client) existingDropIn() *rueidisclient.Client {
 	return c.wrapped
 }
 
-// unknownVersion says which client library keeps the reads of a drop-in client from L1, or returns "".
+// unknownVersion returns a text for Health.Reason if a drop-in client cannot use L1, because nearcache does not know
+// the version of rueidis or go-redis. Otherwise it returns "".
 func (c *client) unknownVersion() string {
 	if wrapped := c.existingDropIn(); wrapped != nil {
 		return wrapped.Replies().UnknownVersion()
@@ -118,7 +122,7 @@ func (c *client) ensureDropIn(settings rueidisSettings) (*rueidisclient.Client, 
 	if c.wrapped == nil {
 		reporter := n.Touch
 		if settings.noTouch {
-			reporter = touch.NewReporter() // it never runs, so it takes no hits
+			reporter = touch.NewReporter() // never started, so no TOUCH is sent for hits
 		}
 		wrapped, err := rueidisclient.New(rueidisclient.Config{
 			Config: dropin.Config{
@@ -163,7 +167,8 @@ func FromRueidis(client rueidis.Client) (_ *Client, ok bool) {
 	return wrapped.Owner().(*Client), true
 }
 
-// dropInMember implements node.Member.
+// dropInMember registers the drop-in client as one of the node's caches, so that it gets invalidations and bypasses. It
+// implements node.Member.
 type dropInMember struct {
 	*rueidisclient.Client
 	node *node.Node

@@ -52,7 +52,7 @@ func (o Options) asRueidisReadsThem() Options {
 	return o
 }
 
-// warnOfSmallerCache logs the fields of Options.Redis that take hits from the drop-in client. A program may have set
+// warnOfSmallerCache logs the fields of Options.Redis that lower the drop-in client's hit ratio. A program may have set
 // them only to keep rueidis's own cache out of the way.
 func (o Options) warnOfSmallerCache() {
 	logger := usercode.Logger(cmp.Or(o.Logger, usercode.DefaultLogger()))
@@ -74,7 +74,8 @@ func (o Options) withOptionalTracking() Options {
 	return o
 }
 
-// isNeedOfL1 reports whether Open has refused a server or a field of Options.Redis that rueidis may accept.
+// isNeedOfL1 reports whether Open has failed only because of a requirement of L1, such as tracking or a primary.
+// rueidis.NewClient may accept the same server and options.
 func isNeedOfL1(err error) bool {
 	if refused, ok := errors.AsType[errs.OptionError](err); ok {
 		return slices.Contains([]string{

@@ -21,16 +21,53 @@ import (
 
 // NewRueidis is rueidis.NewClient with L1 in place of rueidis's own cache: see [Client.Rueidis]. prefixes is
 // Options.Prefixes, where "user:*" means "user:". All other options have their defaults: see [NewRueidisWithOptions].
-// [FromRueidis] returns the Client behind the result.
+// [FromRueidis] returns the Client behind the result. To keep rueidis's own tracking and gain only one memory budget,
+// use [CacheStores] instead.
 //
-// Three fields of the option need a closer look, and docs/migrating.md lists those that cannot apply:
+// # Fields of the option
+//
+// The fields of rueidis.ClientOption work as in rueidis, except these:
 //
 //   - With DisableCache, Redis answers every read of the result, and need not have tracking. Typed caches on the
-//     Client still use L1 where the server tracks. If no Client can use the option, as with SendToReplicas, the result
-//     is that of rueidis.NewClient.
+//     Client still use L1 where the server tracks.
+//   - SendToReplicas, ReplicaSelector, ReplicaOnly and Standalone.EnableRedirect are refused, because L1 must know each
+//     key's primary. So is ForceSingleClient on a cluster node. If no Client can use the option and DisableCache is
+//     set, the result is that of rueidis.NewClient, which FromRueidis does not know.
+//   - ReadNodeSelector, Standalone.ReplicaAddress, EnableReplicaAZInfo and AZFromInfo apply only to typed caches.
 //   - CacheSizeEachConn is the default of Options.MaxBytes, for all connections together. It counts as at least 1 MiB.
 //   - With ForceSingleClient, an error that wraps ErrUnavailable comes with a client, as in rueidis. Its first use
 //     starts it as Options.StartWithoutRedis does. An unused client needs no Close.
+//   - OnInvalidations gets every change under the prefixes. OPTOUT and BCAST in ClientTrackingOptions work with it, so
+//     rueidislock can use NewRueidis in its ClientBuilder. So can rueidisaside, if the prefixes cover its keys and
+//     "rueidisid:". Otherwise its readers wait until their deadline.
+//   - NewCacheStoreFn is ignored, and so is ClientTrackingOptions without OnInvalidations. L1 and its prefixes replace
+//     them.
+//   - AlwaysPipelining is ignored, because shared connections always pipeline.
+//   - ClusterOption applies to uncached and redirected commands. L1 reads the cluster's slots by itself.
+//
+// # Differences from rueidis
+//
+//   - rueidis.MSet, MSetNX, MSetEX and JsonMSet send one command for each key. For an atomic write, send MSET or MSETNX
+//     with Do.
+//   - Outside a cluster, JsonMGet, MDel, MUnlink and any pipeline of only single-key deletions become a transaction, if
+//     the server accepts one. MGet stays one command there. More than 10,000 deletions stay a pipeline, and so do
+//     deletions of which an ACL denies one. To delete all keys or none, send one DEL with Do.
+//   - With DisableCache, MGetCache still sends one GET for each key. So it is not atomic, a key of another type gets
+//     WRONGTYPE instead of nil, and a denied key fails alone. Use MGet instead.
+//   - With DisableCache, a replica or a proxy that hangs up on CLIENT TRACKING delays the start. NewRueidis then
+//     returns the result of rueidis.NewClient after Dialer.Timeout.
+//   - The first read of a key does not always fill L1. Package goredis has the rules, under "What L1 caches".
+//   - A hit does not return its command to rueidis's pool. Pin a frequent command to avoid the allocation.
+//   - Outside a cluster and Sentinel, subscriptions share one further connection, so that their handlers can read. Up
+//     to 1,024 messages or 1 MiB wait in memory while a handler works on the previous messages.
+//   - With a version of rueidis that nearcache does not know, DoCache and CacheStores cache nothing, and
+//     OnInvalidations gets nil for each change. Typed caches and package goredis still hit. Health.Reason reports the
+//     version once the program has this client.
+//
+// The manual describes the [order of reads], and the [workloads that seldom hit].
+//
+// [order of reads]: https://github.com/go-nearcache/nearcache/blob/main/docs/adopting.md#order-of-reads
+// [workloads that seldom hit]: https://github.com/go-nearcache/nearcache/blob/main/docs/adopting.md#where-it-is-slower
 func NewRueidis(option rueidis.ClientOption, prefixes ...string) (rueidis.Client, error) {
 	return NewRueidisWithOptions(Options{Redis: option, Prefixes: prefixes})
 }
@@ -38,8 +75,8 @@ func NewRueidis(option rueidis.ClientOption, prefixes ...string) (rueidis.Client
 // NewRueidisWithOptions is [NewRueidis] with all options. Options.Redis is the option of rueidis.NewClient. Its
 // timeouts default to those of rueidis, or to 2 × RemoteTimeout if that is longer.
 //
-// The start needs more of Redis than that of rueidis does. If it fails while rueidis.NewClient succeeds, it is retried
-// until Dialer.Timeout has passed.
+// Starting a Client takes more connections and commands than rueidis.NewClient does. If the start fails while
+// rueidis.NewClient succeeds, the start is retried until Dialer.Timeout has passed.
 func NewRueidisWithOptions(options Options) (rueidis.Client, error) {
 	prefixes, err := dropin.LiteralPrefixes(options.Prefixes)
 	if err != nil {
@@ -63,8 +100,8 @@ func NewRueidisWithOptions(options Options) (rueidis.Client, error) {
 	return client, err
 }
 
-// startUncached is startDropIn for DisableCache. It keeps as much for typed caches as the server and the options allow:
-// a Client with tracking, a Client without tracking, or no Client.
+// startUncached is startDropIn for DisableCache. The program may still want typed caches, so it tries a Client with
+// tracking, then a Client without tracking, and last rueidis.NewClient.
 func startUncached(options Options) (rueidis.Client, error) {
 	if options.StartWithoutRedis { // the server may refuse tracking after the start
 		options = options.withOptionalTracking()
@@ -94,8 +131,8 @@ func startDropIn(options Options) (rueidis.Client, error) {
 	return wrapped, nil
 }
 
-// openLikeRueidis is Open that outlasts a failure which would not have stopped rueidis. It fails as promptly as
-// rueidis if Redis is down.
+// openLikeRueidis is Open with retries. If Open fails with ErrUnavailable while rueidis alone can connect, it retries
+// until Dialer.Timeout. If Redis is down, it fails as promptly as rueidis.
 func openLikeRueidis(ctx context.Context, options Options) (*Client, error) {
 	timeout := options.Redis.Dialer.Timeout
 	until := time.Now().Add(timeout)
@@ -131,7 +168,8 @@ func watchCredentials(option *rueidis.ClientOption) *atomic.Bool {
 	return slow
 }
 
-// openUnlessBusy shortens the wait of Open for a server that runs a script, if that fails the start of rueidis.
+// openUnlessBusy is Open, but gives up early if Redis is blocked by a script (BUSY) and rueidis.NewClient would fail
+// too. Open alone would wait for the script.
 func openUnlessBusy(ctx context.Context, options Options) (*Client, error) {
 	ctx, giveUp := background.WithCancelCause(ctx)
 	defer giveUp(nil)
@@ -150,7 +188,8 @@ func openUnlessBusy(ctx context.Context, options Options) (*Client, error) {
 	return client, err
 }
 
-// tryPlainStart returns the error of rueidis.NewClient, without its cache and its replicas.
+// tryPlainStart tests whether rueidis.NewClient would start, and returns its error. The test client uses no cache and
+// no replicas.
 func tryPlainStart(option rueidis.ClientOption) error {
 	tracks := !option.DisableCache
 	option.DisableCache, option.OnInvalidations, option.ShuffleInit = true, nil, false

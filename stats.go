@@ -26,83 +26,109 @@ type Stats struct {
 	Source      SourceStats      // the relays of package source
 }
 
-// CacheStats counts the reads of one cache by the tier that answered. While reads run, LocalHits and LocalMisses are approximate,
-// and can be slightly lower than in an earlier call.
+// CacheStats counts the reads of one cache by the tier that answered. While reads run, LocalHits and LocalMisses are
+// approximate, and can be slightly lower than in an earlier call.
 type CacheStats struct {
-	LocalHits      uint64 `json:"local_hits"`      // from L1, within the bound
+	LocalHits      uint64 `json:"local_hits"`      // from L1, within the staleness bound
 	LocalNegatives uint64 `json:"local_negatives"` // L1 knew that there is no such item
-	LocalStale     uint64 `json:"local_stale"`     // from L1 under ServeStale or in a degraded mode; absent items count as LocalNegatives
-	LocalMisses    uint64 `json:"local_misses"`    // L1 had nothing that it could serve
-	LocalBypasses  uint64 `json:"local_bypasses"`  // the tracking connection was down under BypassLocal, or the mode was ModeOff
+
+	// LocalStale counts the values from L1 under ServeStale or in a degraded mode. Not-found results count as
+	// LocalNegatives.
+	LocalStale uint64 `json:"local_stale"`
+
+	LocalMisses uint64 `json:"local_misses"` // L1 had nothing that it could serve
+
+	// LocalBypasses counts the reads that skipped L1 because the tracking connection was down under BypassLocal, or
+	// because the mode was ModeOff.
+	LocalBypasses uint64 `json:"local_bypasses"`
 
 	LocalUncached uint64 `json:"local_uncached"` // DoCache calls whose reply L1 cannot hold: see Client.Rueidis
 
 	Coalesced uint64 `json:"coalesced"` // misses that joined another reader's fetch or load in this process
 
 	RemoteHits      uint64 `json:"remote_hits"`             // fetches that found a value in Redis
-	RemoteNegatives uint64 `json:"remote_negatives"`        // fetches that found an absence marker
+	RemoteNegatives uint64 `json:"remote_negatives"`        // fetches that found a not-found marker
 	RemoteMisses    uint64 `json:"remote_misses"`           // fetches that found nothing
-	RemoteErrors    uint64 `json:"remote_errors,omitempty"` // fetches of a typed cache that failed, or found an unreadable value
+	RemoteErrors    uint64 `json:"remote_errors,omitempty"` // a typed cache's failed or unreadable fetches
 	LeaseWaits      uint64 `json:"lease_waits"`             // waits for another node's load
 
-	Loads                uint64      `json:"loads"`                 // items requested from the loader
-	LoadNegatives        uint64      `json:"load_negatives"`        // those that do not exist
-	LoadErrors           uint64      `json:"load_errors"`           // those that failed
-	LoadsUnasked         uint64      `json:"loads_unasked"`         // values that LoadMany returned for keys that were not requested
-	LoadsAbandoned       uint64      `json:"loads_abandoned"`       // loader calls that outlasted Config.LoadTimeout
-	LoadsStuck           int64       `json:"loads_stuck"`           // those that are still running
-	LoadsQueued          int         `json:"loads_queued"`          // loader calls that now wait for Config.MaxConcurrentLoads
-	Refreshes            uint64      `json:"refreshes"`             // loads that Config.RefreshAhead started
-	RefreshesInvalidated uint64      `json:"refreshes_invalidated"` // reads that Config.RefreshInvalidated started
-	RefreshesRefused     uint64      `json:"refreshes_refused"`     // those that its rate limit prevented, and refreshes beyond 65,536 pending ones
-	Unstored             uint64      `json:"unstored"`              // loaded but not stored: the key was written meanwhile, or Redis refused or did not answer
-	Undecodable          uint64      `json:"undecodable"`           // values in Redis that the codec rejected
-	Oversized            uint64      `json:"oversized"`             // values longer than Config.MaxValueBytes, which were not stored
-	FailSafe             uint64      `json:"fail_safe"`             // reads that Config.FailSafe answered with the last good value
-	EventsLost           uint64      `json:"events_lost"`           // events that did not fit a channel of Cache.Events
-	Announced            uint64      `json:"announced"`             // invalidations that Redis pushed for the prefix
-	Unheld               uint64      `json:"unheld"`                // those for keys that L1 did not hold: see Client.SetUntracked
-	Verify               VerifyStats `json:"verify"`                // the results of Options.Verify
-	Shadow               ShadowStats `json:"shadow"`                // the results of Config.Shadow
+	Loads          uint64 `json:"loads"`           // items requested from the loader
+	LoadNegatives  uint64 `json:"load_negatives"`  // requested items that do not exist
+	LoadErrors     uint64 `json:"load_errors"`     // items whose load failed
+	LoadsUnasked   uint64 `json:"loads_unasked"`   // values that LoadMany returned for keys that were not requested
+	LoadsAbandoned uint64 `json:"loads_abandoned"` // loader calls that outlasted Config.LoadTimeout
+	LoadsStuck     int64  `json:"loads_stuck"`     // abandoned loader calls that are still running
+	LoadsQueued    int    `json:"loads_queued"`    // loader calls that now wait for Config.MaxConcurrentLoads
+
+	Refreshes            uint64 `json:"refreshes"`             // loads that Config.RefreshAhead started
+	RefreshesInvalidated uint64 `json:"refreshes_invalidated"` // reads that Config.RefreshInvalidated started
+
+	// RefreshesRefused counts the reads that the rate limit of Config.RefreshInvalidated prevented, and the refreshes
+	// that were dropped because 65,536 were pending.
+	RefreshesRefused uint64 `json:"refreshes_refused"`
+
+	// Unstored counts the loaded values that were not stored, because the key was written meanwhile, or because Redis
+	// refused or did not answer.
+	Unstored uint64 `json:"unstored"`
+
+	Undecodable uint64 `json:"undecodable"` // values in Redis that the codec rejected
+	Oversized   uint64 `json:"oversized"`   // values longer than Config.MaxValueBytes, which were not stored
+	FailSafe    uint64 `json:"fail_safe"`   // reads that Config.FailSafe answered with the last good value
+	EventsLost  uint64 `json:"events_lost"` // events that did not fit a channel of Cache.Events
+	Announced   uint64 `json:"announced"`   // invalidations that Redis sent for the prefix; not bus messages
+	Unheld      uint64 `json:"unheld"`      // those invalidations whose key L1 did not hold: see Client.SetUntracked
+
+	Verify VerifyStats `json:"verify"` // the results of Options.Verify
+	Shadow ShadowStats `json:"shadow"` // the results of Config.Shadow
 }
 
 // LinkStats is the state of a tracking connection.
 type LinkStats struct {
-	Server     string        `json:"server"`            // host:port
-	Replica    bool          `json:"replica,omitempty"` // it leads to a replica that is read: see Options.Redis
-	Follows    string        `json:"follows,omitempty"` // the replica that sends invalidations in place of Server: see Options.FollowReplicas
-	Mode       Mode          `json:"mode"`              // what keeps L1 coherent
-	Live       bool          `json:"live"`              // pushes arrive, and L1 may serve reads
-	Epoch      uint64        `json:"epoch"`             // grows with each reconnect and flush; 0 while the connection is down
-	Staleness  time.Duration `json:"staleness_ns"`      // age of the watermark, up to which all writes are known; negative while the server is degraded
-	Reconnects uint64        `json:"reconnects"`
-	CanaryLag  time.Duration `json:"canary_lag_ns"` // from the last canary's write to its push; 0 if there was none: see Options.Canary
+	Server  string `json:"server"`            // host:port
+	Replica bool   `json:"replica,omitempty"` // Server is a replica that is read: see Options.Redis
+
+	// Follows is the replica that sends invalidations in place of Server: see Options.FollowReplicas.
+	Follows string `json:"follows,omitempty"`
+
+	Mode  Mode   `json:"mode"`  // what keeps L1 coherent
+	Live  bool   `json:"live"`  // invalidations arrive, and L1 may serve reads
+	Epoch uint64 `json:"epoch"` // grows with each reconnect and flush; 0 while disconnected
+
+	// Staleness is the age of the last confirmation that all earlier invalidations have arrived (the watermark). It is
+	// negative while the server is degraded.
+	Staleness time.Duration `json:"staleness_ns"`
+
+	Reconnects uint64 `json:"reconnects"`
+
+	// CanaryLag is the time from the last canary's write to its invalidation, or 0 if there was none: see
+	// Options.Canary.
+	CanaryLag time.Duration `json:"canary_lag_ns"`
 }
 
-// UndeliveredStats describes the invalidations that Redis did not accept at once.
+// UndeliveredStats describes the pending invalidations, which Redis did not accept at once.
 type UndeliveredStats struct {
 	Keys      int       `json:"keys"`      // pending now
 	Prefixes  int       `json:"prefixes"`  // pending now: those of InvalidatePrefix, and flushes that wait for the bus
 	Since     time.Time `json:"since"`     // when the oldest pending one was queued; zero if there is none
-	Delivered uint64    `json:"delivered"` // late, since Open
-	Lost      uint64    `json:"lost"`      // since Open, because the queue was full
+	Delivered uint64    `json:"delivered"` // delivered late, since Open
+	Lost      uint64    `json:"lost"`      // dropped since Open, because the queue was full
 }
 
-// RecencyStats counts the hits that were reported to Redis, so that it does not evict the most read keys. Nothing is reported unless
-// the server's maxmemory-policy evicts by use.
+// RecencyStats counts the hits in L1 that were reported to Redis with TOUCH. Without those reports, Redis would see no
+// reads of the hottest keys, and evict them. Nothing is reported unless the server's maxmemory-policy evicts by use.
 type RecencyStats struct {
 	Keys     uint64 `json:"keys"`     // reported, counting repeats
 	Commands uint64 `json:"commands"` // TOUCH commands
-	Refused  uint64 `json:"refused"`  // of those, because the ACL lacks +touch
+	Refused  uint64 `json:"refused"`  // TOUCH commands that failed because the ACL lacks +touch
 }
 
-// LossStats says what disconnects have cost L1. A disconnect costs nothing if Redis changed nothing meanwhile. Otherwise L1 starts
-// empty, and the node rereads what it held.
+// LossStats says what disconnects have cost L1. A disconnect costs nothing if Redis changed nothing meanwhile.
+// Otherwise L1 starts empty, and the node rereads what it held.
 type LossStats struct {
 	Resumed   uint64 `json:"resumed"`   // disconnects that cost nothing
 	Lost      uint64 `json:"lost"`      // items that L1 held at the other disconnects
-	Refilled  uint64 `json:"refilled"`  // those that the node reread before a reader asked
-	Forgotten uint64 `json:"forgotten"` // those that neither the node nor a reader reread in time
+	Refilled  uint64 `json:"refilled"`  // lost items that the node reread before a reader asked
+	Forgotten uint64 `json:"forgotten"` // lost items that neither the node nor a reader reread in time
 }
 
 // VerifyStats counts the results of Options.Verify.
@@ -157,8 +183,8 @@ func (c *client) Stats() Stats {
 	return stats
 }
 
-// MarshalJSON writes the statistics with stable field names: "caches" by name, "local", and "links" as a list. Durations are in
-// nanoseconds, under names that end in _ns.
+// MarshalJSON writes the statistics with stable field names: "caches" by name, "local", and "links" as a list.
+// Durations are in nanoseconds, under names that end in _ns.
 func (s Stats) MarshalJSON() ([]byte, error) {
 	caches := s.Caches
 	if caches == nil {
@@ -177,12 +203,14 @@ func (s Stats) MarshalJSON() ([]byte, error) {
 	}{caches, s.Local, s.Links, s.Undelivered, s.Refusals, s.Recency, s.Losses, s.Source})
 }
 
-// statsOf also reports whether the cache has a Config.Shadow. Every member of the directory has the method.
+// statsOf returns the counters of a cache, and whether it has a Config.Shadow. Both kinds of node.Member, member and
+// dropInMember, have the method stats.
 func statsOf(entry *node.Cache) (_ CacheStats, shadows bool) {
 	return entry.Member.(interface{ stats() (CacheStats, bool) }).stats()
 }
 
-// hitsAndUnheld implements node.CacheCounts.
+// hitsAndUnheld returns how many reads L1 has answered for a cache, and how many invalidations were for keys that L1
+// did not hold. It implements node.CacheCounts.
 func hitsAndUnheld(entry *node.Cache) (hits, unheld uint64) {
 	stats, _ := statsOf(entry)
 	return stats.LocalHits + stats.LocalNegatives + stats.LocalStale, stats.Unheld
@@ -245,11 +273,11 @@ func linkStats(n *node.Node) []LinkStats {
 }
 
 func linkStatsOf(n *node.Node, s *servers.Server) LinkStats {
-	staleness := max(localcache.Now().Sub(s.Shard.AsOf()), 0) // a heartbeat can arrive between the two readings
+	staleness := max(localcache.Now().Sub(s.Shard.AsOf()), 0) // a heartbeat just after Now makes it negative
 	switch {
 	case s.Degraded():
 		staleness = -1
-	case s.Shard.AsOf() == 0: // the link has never been live
+	case s.Shard.AsOf() == 0: // the tracking connection has never been live
 		staleness = time.Since(s.Status().Since)
 	}
 	return LinkStats{
@@ -265,11 +293,12 @@ func linkStatsOf(n *node.Node, s *servers.Server) LinkStats {
 	}
 }
 
-// worst returns a link that is down, or else the one with the oldest watermark. Replicas do not count, because their primary is read instead.
+// worst returns a tracking connection that is down, or else the connection with the highest Staleness. Replicas do not
+// count, because reads fall back to their primary.
 func worst(links []LinkStats) (found LinkStats) {
 	for i, link := range links {
 		if link.Replica {
-			break // after all primaries
+			break // linkStats lists the replicas after all primaries
 		}
 		if i == 0 || found.Live && (!link.Live || link.Staleness > found.Staleness) {
 			found = link
@@ -278,7 +307,7 @@ func worst(links []LinkStats) (found LinkStats) {
 	return found
 }
 
-// observe fills a snapshot for the instruments.
+// observe copies the client's counters into a snapshot, each time that OpenTelemetry collects metrics.
 func (c *client) observe(snapshot *telemetry.Snapshot) {
 	for _, entry := range c.node.Caches.All() {
 		n, shadows := statsOf(entry)
@@ -373,11 +402,12 @@ func (c *client) observe(snapshot *telemetry.Snapshot) {
 			Reason:    refusal.Reason,
 			Operation: refusal.What,
 		}
-		if !slices.Contains(snapshot.Refusals, one) { // of other prefixes
+		if !slices.Contains(snapshot.Refusals, one) { // refusals may differ only in their prefix
 			snapshot.Refusals = append(snapshot.Refusals, one)
 		}
 	}
-	if s := c.node.Servers.Uncovered(); s != nil && len(c.node.Servers.All()) == 0 { // StartWithoutRedis has reached no server yet
+	// With StartWithoutRedis, the client may have reached no server yet. Report the outage under the placeholder.
+	if s := c.node.Servers.Uncovered(); s != nil && len(c.node.Servers.All()) == 0 {
 		snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{
 			Server:    telemetry.ParseServer(s.Node.Address),
 			Staleness: time.Since(s.Status().Since),
@@ -389,7 +419,8 @@ func (c *client) observe(snapshot *telemetry.Snapshot) {
 			outages[s.Node.Address] = since
 		}
 	}
-	if !c.node.Servers.Capabilities().WatchesServers { // the bus has the watermark, so a server is reported only while it does not answer
+	// With RequireBus, staleness is measured on the bus. So a Redis server is reported only while it does not answer.
+	if !c.node.Servers.Capabilities().WatchesServers {
 		for address, since := range outages {
 			snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{
 				Server:    telemetry.ParseServer(address),
@@ -399,7 +430,7 @@ func (c *client) observe(snapshot *telemetry.Snapshot) {
 		return
 	}
 	for _, link := range linkStats(c.node) {
-		if since, down := outages[link.Server]; down && link.Staleness < 0 { // a degraded server has no watermark
+		if since, down := outages[link.Server]; down && link.Staleness < 0 { // a degraded server reports -1
 			link.Staleness = time.Since(since)
 		}
 		snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{

@@ -8,22 +8,24 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
-// A Tagged is a cache whose items have tags, such as their tenant. InvalidateTag invalidates all items of a tag on every node
-// with one write, however many there are. Nothing is scanned. InvalidateAll does the same for the whole cache.
+// A Tagged is a cache whose items have tags, such as their tenant. InvalidateTag invalidates all items of a tag on
+// every node with one write, however many there are. Nothing is scanned. InvalidateAll does the same for the whole
+// cache.
 //
-// The guarantees of a Cache apply to items and to tags. A read that begins more than Options.MaxStaleness after InvalidateTag
-// returned gets nothing that was stored or loaded before. For a Fresh read that holds immediately. A load that was running is not served.
+// The guarantees of a Cache apply to items and to tags. A read that begins more than Options.MaxStaleness after
+// InvalidateTag returned gets nothing that was stored or loaded before. For a Fresh read that holds immediately. A load
+// that was running is not served.
 //
-// Each tag has a generation: a random number that Redis holds under its own key. The Redis key of an item begins with the
-// generations of its tags. InvalidateTag replaces the generation, so the tag's items are no longer found and later expire.
-// L1 caches generations like any item. So a read costs one more hit per tag, plus one for the whole cache. Only this library can
-// compute an item's Redis key, to write or delete it.
+// Each tag has a generation: a random number that Redis holds under its own key. The Redis key of an item begins with
+// the generations of its tags. InvalidateTag replaces the generation, so the tag's items are no longer found and later
+// expire. L1 caches generations like any item. So a read costs one more hit per tag, plus one for the whole cache. Only
+// this library can compute an item's Redis key, to write or delete it.
 //
-// Values, codecs and options are those of [Config], except Store, Remove, FailSafe, SourceLag and NoMarkers. While Redis is unavailable the
-// loader answers, as for a Cache.
+// Values, codecs and options are those of [Config], except Store, Remove, FailSafe, SourceLag and NoMarkers. While
+// Redis is unavailable the loader answers, as for a Cache.
 //
-// Without Redis (Options.Bus), each node keeps its own generations in L1, for each tag and each item. Invalidations, writes and
-// deletions go over the bus, and the guarantee is that of Options.Bus or RequireBus.
+// Without Redis (Options.Bus), each node keeps its own generations in L1, for each tag and each item. Invalidations,
+// writes and deletions go over the bus, and the guarantee is that of Options.Bus or RequireBus.
 //
 // All methods may be called from any goroutine.
 type Tagged[V any] struct {
@@ -38,12 +40,13 @@ type taggedCore interface {
 	invalidateAll(ctx context.Context) error
 }
 
-// NewTagged makes a cache whose items have tags. The function tags returns an item's tags from its key alone: up to 64 nonempty
-// strings, which follow the rules for keys. It is called on every read and write, must be deterministic, and must not block. A later release may
-// return other tags: writes and deletions still reach the nodes of both releases. The errors are those of [New].
+// NewTagged makes a cache whose items have tags. The function tags returns an item's tags from its key alone: up to 64
+// nonempty strings, which follow the rules for keys. It is called on every read and write, must be deterministic, and
+// must not block. A later release may return other tags: writes and deletions still reach the nodes of both releases.
+// The errors are those of [New].
 //
-// The Redis key of the item "42" begins with config.Prefix + "item:". That of the tag "tenant:7" is config.Prefix + "tag:tenant:7".
-// Statistics and telemetry show the generations as a cache named config.Name + " tags".
+// The Redis key of the item "42" begins with config.Prefix + "item:". That of the tag "tenant:7" is config.Prefix +
+// "tag:tenant:7". Statistics and telemetry show the generations as a cache named config.Name + " tags".
 func NewTagged[V any](client *Client, config Config[V], tags func(key string) []string) (*Tagged[V], error) {
 	core, err := openTagged(client, erase(config), tags)
 	if err != nil {
@@ -58,9 +61,9 @@ func (t *Tagged[V]) Name() string { return t.core.name() }
 // Close is [Cache.Close].
 func (t *Tagged[V]) Close(ctx context.Context) error { return t.core.close(ctx) }
 
-// InvalidateTag invalidates every item that has one of the tags, in Redis and on all nodes. After it returns nil, reads on this
-// node load again. So do reads on other nodes that begin more than their bound later. What [Cache.Invalidate] says about ctx and
-// errors applies. It is safe to call again.
+// InvalidateTag invalidates every item that has one of the tags, in Redis and on all nodes. After it returns nil, reads
+// on this node load again. So do reads on other nodes that begin more than their MaxStaleness later. What
+// [Cache.Invalidate] says about ctx and errors applies. It is safe to call again.
 func (t *Tagged[V]) InvalidateTag(ctx context.Context, tags ...string) error {
 	return t.core.invalidateTags(ctx, tags)
 }

@@ -24,7 +24,7 @@ import (
 
 // tagged implements taggedCore.
 type tagged struct {
-	items       cache // by location
+	items       cache // keyed by location: the generations of an item's tags, followed by its key
 	generations cache
 	index       *tags.Index
 }
@@ -100,7 +100,7 @@ func (t *tagged) openGenerations(client *client, notFound error) error {
 	config := Config[tags.Generation]{
 		Name: index.TagKeys.Cache, Prefix: index.TagKeys.Prefix, TTL: tags.GenerationTTL,
 		Codec:    Codec[tags.Generation]{Encode: tags.Generation.Encode, Decode: tags.Decode},
-		NotFound: notFound, // the readers of items get the failures of this cache
+		NotFound: notFound, // so that this cache's failures, which readers get, never match NotFound
 	}
 	index.Renew = func(ctx context.Context, tagNames []string) error {
 		generations := make(map[string]erased.Value, len(tagNames))
@@ -108,11 +108,15 @@ func (t *tagged) openGenerations(client *client, notFound error) error {
 			generations[name] = erased.Of(new(tags.NewGeneration()))
 		}
 		err := c.setMany(ctx, generations, nil)
+		// ErrPending normally means that the node will delete the generations later, which invalidates the tags. After
+		// ctx has ended, it may cover only the announcement on a bus.
 		if err == nil || errors.Is(err, ErrClosed) ||
 			errors.Is(err, ErrPending) && ctx.Err() == nil && !send.ConnectionBroke(err) {
-			return err // after ctx has ended, ErrPending may cover only the announcement on a bus
+			return err
 		}
-		return c.deleteMany(ctx, tagNames) // a deletion also works in a full Redis, and is pending after ctx has ended
+		// Deleting a generation invalidates its tag too. Unlike a write, a deletion works in a full Redis, and stays
+		// pending after ctx has ended.
+		return c.deleteMany(ctx, tagNames)
 	}
 	if client.node.NoRedis {
 		index.Renew, config.Load = c.deleteMany, index.LoadLocal
@@ -131,7 +135,8 @@ func (t *tagged) events(ctx context.Context, buffer int) <-chan Event {
 }
 
 func (t *tagged) close(ctx context.Context) error {
-	return errors.Join(t.items.shutDown(ctx, t.prefix()), t.generations.shutDown(ctx)) // one attempt covers items and tags
+	// t.prefix() covers items and tags, so the first call tries to deliver the pending invalidations of both.
+	return errors.Join(t.items.shutDown(ctx, t.prefix()), t.generations.shutDown(ctx))
 }
 
 func (t *tagged) invalidateTags(ctx context.Context, tags []string) error {
@@ -150,9 +155,9 @@ func (t *tagged) clear(ctx context.Context, options BulkOptions) (removed int64,
 	return t.items.clear(ctx, options)
 }
 
-// reader describes a read to the index. It copies the cache's BypassRedis into the options, so that the bypass lasts
-// for the whole read. Otherwise a read could skip its item's pending deletion during the bypass, and then fetch the
-// deleted value after the bypass has ended.
+// reader returns the options with which the index reads the tags of an item. It copies the cache's BypassRedis into the
+// options, so that the bypass lasts for the whole read. Otherwise a read could skip its item's pending deletion during
+// the bypass, and then fetch the deleted value after the bypass has ended.
 func (t *tagged) reader(o readthrough.Options, hasLoader bool) tags.Reader {
 	o.Flags |= t.items.reads.Flags() & readthrough.BypassRedis
 	return tags.Reader{Options: o, Loads: hasLoader || t.items.reads.Loads()}
@@ -168,7 +173,7 @@ func (t *tagged) get(
 func (t *tagged) getItem(
 	ctx context.Context, key string, load readthrough.Loader, o readthrough.Options,
 ) readthrough.Result {
-	if load != nil { // also if the tags cannot be read
+	if load != nil { // noted first, because read returns early if the tags cannot be read
 		t.items.member.entry.LoaderInfo.NoteGetFunc()
 	}
 	hit, answer := t.read(ctx, key, load, o)
@@ -178,7 +183,8 @@ func (t *tagged) getItem(
 	return answer
 }
 
-// read returns the record of a hit, or else the answer of the pipeline. A hit must not allocate.
+// read looks up the generations of the item's tags, and then the item. It returns L1's record after a hit, or else the
+// result of the full read path. A hit must not allocate.
 func (t *tagged) read(
 	ctx context.Context, key string, load readthrough.Loader, o readthrough.Options,
 ) (hit *readthrough.Record, answer readthrough.Result) {
@@ -318,7 +324,7 @@ func (t *tagged) update(
 		return value, err
 	}
 	if t.index.Redis == nil {
-		return t.items.update(ctx, key, change, nil) // for its error
+		return t.items.update(ctx, key, change, nil) // fails, because the call needs Redis
 	}
 	registered := t.items.reads.Expiry.MaxRemote(expiry.Entry{}, ttl)
 	update := func(locations []string, _ []int) (failures []error, err error) {
@@ -345,7 +351,7 @@ func (t *tagged) touch(ctx context.Context, key string, options []WriteOption) e
 		return err
 	}
 	if t.index.Redis == nil {
-		return t.items.touch(ctx, key, nil) // for its error
+		return t.items.touch(ctx, key, nil) // fails, because the call needs Redis
 	}
 	ttls := []time.Duration{t.items.reads.Expiry.MaxRemote(expiry.Entry{}, ttl)}
 	touch := func(locations []string, _ []int) ([]error, error) {
@@ -363,7 +369,7 @@ func (t *tagged) invalidate(ctx context.Context, keys []string) error {
 	return t.deleteAs(ctx, "invalidate", keys)
 }
 
-// deleteAs names the operation in its error.
+// deleteAs deletes items. operation is "delete" or "invalidate", for the text of the error.
 func (t *tagged) deleteAs(ctx context.Context, operation string, keys []string) error {
 	t.items.member.noteWrite(keys...)
 	failures, err := t.delete(ctx, keys)
@@ -403,7 +409,7 @@ func (t *tagged) deleteEach(ctx context.Context, keys []string) []error {
 	return failures
 }
 
-// erase deletes items under every generation of their tags.
+// erase scans Redis, and deletes the items under every past and present generation of their tags, for Client.Forget.
 func (t *tagged) erase(ctx context.Context, keys []string) error {
 	prefix, erased := t.index.Items.Prefix, lists.Set(keys)
 	err := t.items.reads.Node.Remote.Scanner.UnlinkUnder(ctx, prefix, func(full string) bool {
@@ -434,7 +440,7 @@ func (c *client) taggedCaches() (all []*tagged) {
 	return all
 }
 
-// asTagged returns the open Tagged whose items these are, or nil.
+// asTagged returns the Tagged whose items this cache holds. It returns nil for any other cache, and after Close.
 func (m *member) asTagged() *tagged {
 	if m.Flags()&readthrough.Closed != 0 {
 		return nil

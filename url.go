@@ -16,7 +16,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// ParseURL returns Options whose field Redis connects to the server of a URL. Add Prefixes, and pass the result to [Open].
+// ParseURL returns Options whose field Redis connects to the server of a URL. Add Prefixes, and pass the result to
+// [Open].
 //
 //	redis://USER:PASSWORD@HOST:PORT/DATABASE     valkey:// is the same; the defaults are localhost, 6379 and 0
 //	redis://PASSWORD@HOST                        as for redis-cli; a user without a password is USER:@HOST
@@ -25,24 +26,25 @@ import (
 //	redis://HOST?addr=HOST:PORT&master_set=NAME  sentinels
 //	unix:///PATH?db=DATABASE&password=PASSWORD   a Unix socket
 //
-// The parameters are those of rueidis.ParseURL, username and password. A misspelling of username, password, master_set,
-// client_name, skip_verify or a timeout is an error. Unknown parameters are ignored, such as pool_size, or DB in place of db.
+// The parameters are username, password and those of rueidis.ParseURL. A misspelling of username, password, master_set,
+// client_name, skip_verify or a timeout is an error. Unknown parameters are ignored, such as pool_size, or DB in place
+// of db.
 //
-// URLs for go-redis work too. A timeout without a unit is in seconds, 0 is the default, and -1 (no timeout) is an error.
-// With master_name, the credentials before the @ are for the sentinels, and the parameters username and password for the primary.
-// read_timeout and the parameters that send reads to replicas have no effect, so ParseURL logs a warning to slog.Default().
-// Three forms differ from go-redis: a name alone before the @ is a password, the first of repeated parameters counts,
-// and skip_verify without a value is true.
+// URLs for go-redis work too. A timeout without a unit is in seconds, 0 is the default, and -1 (no timeout) is an
+// error. With master_name, the credentials before the @ are for the sentinels, and the parameters username and password
+// for the primary. read_timeout and the parameters that send reads to replicas have no effect, so ParseURL logs a
+// warning to slog.Default(). Three forms differ from go-redis: a name alone before the @ is a password, the first of
+// repeated parameters counts, and skip_verify without a value is true.
 //
 // The scheme may have any case. White space and quotes around the URL are ignored.
 // No error quotes the URL, so none contains its password.
 //
-// With rediss://, each server and sentinel needs a certificate for the first HOST, or for the host at which it is dialed. Only
-// Redis.TLSConfig.ServerName counts if you change it, clone the tls.Config, or set a dial function. Clear it then if each server has
-// its own name, or if a proxy routes by SNI.
+// With rediss://, each server and sentinel needs a certificate for the first HOST, or for the host at which it is
+// dialed. If you change Redis.TLSConfig.ServerName, clone the tls.Config, or set a dial function, certificates must
+// match ServerName. In those cases, clear ServerName if each server has its own name, or if a proxy routes by SNI.
 //
-// With rediss:// and master_set, Redis.Sentinel.TLSConfig points to the same tls.Config as Redis.TLSConfig. Set it to nil for
-// plaintext sentinels. With master_set, the credentials of the URL are for the primary, not for the sentinels.
+// With rediss:// and master_set, Redis.Sentinel.TLSConfig points to the same tls.Config as Redis.TLSConfig. Set it to
+// nil for plaintext sentinels. With master_set, the credentials of the URL are for the primary, not for the sentinels.
 func ParseURL(url string) (Options, error) {
 	redis, err := parseURL(strings.Trim(url, " \t\r\n\u00a0\ufeff"))
 	if err != nil {
@@ -63,7 +65,7 @@ func parseURL(text string) (none rueidis.ClientOption, err error) {
 	u.RawQuery = query.Encode()
 	option, err := rueidis.ParseURL(u.String())
 	if err != nil {
-		fault, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "redis: "), ":") // the rest quotes the URL
+		fault, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "redis: "), ":") // the rest may hold a password
 		return none, fmt.Errorf("%s: write %s", fault, cmp.Or(urlExamples[fault], "redis://HOST:PORT/0"))
 	}
 	for _, address := range option.InitAddress {
@@ -109,7 +111,8 @@ var urlExamples = map[string]string{
 	"invalid skip verify":   "skip_verify=true or skip_verify=false",
 }
 
-// splitURL is url.Parse with errors that do not quote the URL. It removes quotes, and spare slashes around the database.
+// splitURL is url.Parse with errors that do not quote the URL. It removes quotes, and spare slashes around the
+// database.
 func splitURL(text string) (*url.URL, error) {
 	if last := len(text) - 1; last > 0 && text[0] == text[last] && (text[0] == '"' || text[0] == '\'') {
 		text = text[1:last]
@@ -134,7 +137,8 @@ func splitURL(text string) (*url.URL, error) {
 	return u, nil
 }
 
-// hasStrayAt reports whether an unescaped / ? or # in a password has ended the host early, and left the @ in a later part.
+// hasStrayAt reports whether an unescaped / ? or # in a password has ended the host early, and left the @ in a later
+// part.
 func hasStrayAt(u *url.URL) bool {
 	if u.Scheme == "unix" && u.Host == "" {
 		return false
@@ -149,7 +153,7 @@ func hasStrayAt(u *url.URL) bool {
 	return strings.Contains(u.Path+u.Fragment, "@")
 }
 
-// translateGoRedis rewrites the values that go-redis and rueidis spell differently.
+// translateGoRedis rewrites the values that go-redis and rueidis write differently.
 func translateGoRedis(query url.Values) error {
 	for _, name := range []string{"db", "dial_timeout", "write_timeout"} {
 		if query.Get(name) == "" {
@@ -158,7 +162,7 @@ func translateGoRedis(query url.Values) error {
 	}
 	for _, name := range []string{"dial_timeout", "write_timeout"} {
 		switch seconds, err := strconv.Atoi(query.Get(name)); {
-		case err != nil: // it has a unit
+		case err != nil: // not a bare number, so rueidis parses it
 		case seconds < 0:
 			return fmt.Errorf("%[1]s cannot be turned off: leave it out, or write %[1]s=30s", name)
 		default:

@@ -22,7 +22,8 @@ type ttlOption time.Duration
 
 func (d ttlOption) ttl() time.Duration { return time.Duration(d) }
 
-// TTL sets the item's TTL in Redis for one write, in place of Config.TTL, Entry and Jitter. It must be from 1 ms to 10 years.
+// TTL sets the item's TTL in Redis for one write, in place of Config.TTL, Entry and Jitter. It must be from 1 ms to 10
+// years.
 func TTL(d time.Duration) WriteOption { return ttlOption(d) }
 
 // ttlOverride returns the TTL of the last option, or 0.
@@ -38,15 +39,16 @@ func ttlOverride(cache string, options []WriteOption) (time.Duration, error) {
 	return ttl, nil
 }
 
-// Set writes a value to Redis, and with Config.Store to the source first. The TTL is Config.TTL unless an option overrides it.
-// Set invalidates the item on every node, including loads that are running.
+// Set writes a value to Redis, and with Config.Store to the database first. The TTL is Config.TTL unless an option
+// overrides it. Set invalidates the item on every node, including loads that are running.
 //
-// After Set returns, with or without an error, no read on this node returns an older value than Redis holds. After an error
-// other than one of validation or encoding, the write may or may not have happened. If the error wraps ErrPending, the node
-// deletes the key when Redis answers again, and does not send the value again. During an outage the error matches ErrUnavailable.
+// After Set returns, with or without an error, no read on this node returns an older value than Redis holds. After an
+// error other than one of validation or encoding, the write may or may not have happened. If the error wraps
+// ErrPending, the node deletes the key when Redis answers again, and does not send the value again. During an outage
+// the error matches ErrUnavailable.
 //
-// If ctx ends first, the write continues and may arrive after your next one. A cache with Config.Load or LoadMany
-// then deletes the key. In any other cache the late value stays, as with a plain client.
+// If ctx ends first, the write continues and may arrive after your next one. A cache with Config.Load or LoadMany then
+// deletes the key. In any other cache the late value stays, as with go-redis or rueidis alone.
 func (c *Cache[V]) Set(ctx context.Context, key string, value V, options ...WriteOption) error {
 	return c.core.set(ctx, key, erased.Of(&value), options)
 }
@@ -60,8 +62,8 @@ func (c *cache) set(ctx context.Context, key string, value erased.Value, options
 	return c.writeFailure("set", err, failureOfOne(failures))
 }
 
-// SetMany is Set for several items, in as few round trips as their size allows. With Config.Store it writes several at a time,
-// and starts no further item after ctx has ended. If some items fail, the error joins a KeyError for each.
+// SetMany is Set for several items, in as few round trips as their size allows. With Config.Store it writes several at
+// a time, and starts no further item after ctx has ended. If some items fail, the error joins a KeyError for each.
 func (c *Cache[V]) SetMany(ctx context.Context, items map[string]V, options ...WriteOption) error {
 	return c.core.setMany(ctx, erased.OfMap(items), options)
 }
@@ -78,7 +80,7 @@ func (c *cache) setMany(ctx context.Context, items map[string]erased.Value, opti
 				failures[i] = c.writeFailure("set", nil, background.Cause(ctx))
 				return
 			}
-			failures[i] = new(PanicError) // in case the codec exits this goroutine
+			failures[i] = new(PanicError) // remains if the codec calls runtime.Goexit
 			failures[i] = c.set(ctx, keys[i], values[i], options)
 		})
 		return eachKeyError(keys, failures)
@@ -96,25 +98,29 @@ func split(items map[string]erased.Value) (keys []string, values []erased.Value)
 	return keys, lists.Map(keys, func(key string) erased.Value { return items[key] })
 }
 
-// Update changes an item by compare-and-set. It calls change with the current value, or with exists false if there is none.
-// It stores the result unless another writer changed the key meanwhile, in which case it starts over. So change may run several
-// times, on the caller's goroutine, and must have no side effects. If change fails, Update returns its error unchanged.
+// Update changes an item by compare-and-set. It calls change with the current value, or with exists false if there is
+// none. It stores the result unless another writer changed the key meanwhile, in which case it starts over. So change
+// may run several times, on the caller's goroutine, and must have no side effects. If change fails, Update returns its
+// error unchanged.
 //
 // Updates of one key in this process wait for each other, so change must not update the key itself.
 //
 // If Redis does not hold the item, Update calls the loader first, while other readers wait. Without a loader, Update
 // fails on a value that does not decode or is of another Config.Version, and leaves it in Redis. The TTL is as for Set.
 //
-// With Config.Store, change gets the loader's own value, so the source keeps the fields that the codec leaves out. Within
-// Config.SourceLag of a write, it gets the value in Redis if that is complete. Otherwise Update waits for the source, or
-// fails at once if ctx would end first. Without a loader, Update refuses a value that the codec is known to damage.
-// See docs/values.md.
+// With Config.Store, change gets the loader's own value, so the database keeps the fields that the codec leaves out.
+// Within Config.SourceLag of a write, change gets the value in Redis instead, if the codec has preserved all of it.
+// Otherwise Update waits for the database, or fails at once if ctx would end first. Without a loader, Update refuses a
+// value that the codec is known to damage. See [how Update treats values].
 //
-// With Config.Store, a lock in Redis makes the updates of one key run one at a time in the fleet. Update waits for it until ctx ends.
-// Invalidations, other writes and failures do not end the lock, but a Store that outlasts Config.LoadTimeout does. Set and Delete do
-// not wait for the lock. See docs/limits.md for all limits.
+// With Config.Store, a lock in Redis makes the updates of one key run one at a time in the fleet. Update waits for it
+// until ctx ends. Invalidations, other writes and failures do not end the lock, but a Store that outlasts
+// Config.LoadTimeout does. Set and Delete do not wait for the lock. See the [limits of updates].
 //
 // Update needs Redis. It returns the new value, ErrConflict after 64 tries, or an error of Redis.
+//
+// [how Update treats values]: https://github.com/go-nearcache/nearcache/blob/main/docs/design/values.md#update
+// [limits of updates]: https://github.com/go-nearcache/nearcache/blob/main/docs/design/limits.md#updates
 func (c *Cache[V]) Update(
 	ctx context.Context, key string, change func(current V, exists bool) (V, error), options ...WriteOption,
 ) (V, error) {
@@ -133,8 +139,9 @@ func (c *cache) update(
 	return value, c.writeFailure("update", err, failureOfOne(failures))
 }
 
-// Touch restarts the TTL of an item in Redis without transferring the value. The TTL is Config.TTL unless an option overrides it.
-// If Redis holds no item, the error is ErrNotFound. Neither a lease nor an absence marker counts as an item.
+// Touch restarts the TTL of an item in Redis without transferring the value. The TTL is Config.TTL unless an option
+// overrides it. If Redis holds no item, the error is ErrNotFound. Neither a lease nor a not-found marker counts as an
+// item.
 func (c *Cache[V]) Touch(ctx context.Context, key string, options ...WriteOption) error {
 	return c.core.touch(ctx, key, options)
 }
@@ -148,15 +155,16 @@ func (c *cache) touch(ctx context.Context, key string, options []WriteOption) er
 	return c.writeFailure("touch", err, c.member.absence.ForReader(failureOfOne(failures)))
 }
 
-// Delete removes the item from Redis and from every node, and voids a running load of it. With Config.Remove it removes the item
-// from the source first. What Set says about reads and errors applies. Deleting a missing item is not an error.
+// Delete removes the item from Redis and from every node, and keeps a running load of it from being stored. With
+// Config.Remove it removes the item from the database first. What Set says about reads and errors applies. Deleting a
+// missing item is not an error.
 func (c *Cache[V]) Delete(ctx context.Context, key string) error {
 	return c.core.deleteMany(ctx, []string{key})
 }
 
-// DeleteMany is Delete for several items, in as few round trips as their size allows. In a cluster only some servers may fail.
-// The error then joins a KeyError for each key that may remain. With Config.Remove, it starts no further item after ctx
-// has ended, and leaves those items alone.
+// DeleteMany is Delete for several items, in as few round trips as their size allows. In a cluster only some servers
+// may fail. The error then joins a KeyError for each key that may remain. With Config.Remove, it starts no further item
+// after ctx has ended, and leaves those items alone.
 func (c *Cache[V]) DeleteMany(ctx context.Context, keys []string) error {
 	return c.core.deleteMany(ctx, keys)
 }
@@ -166,7 +174,9 @@ func (c *cache) deleteMany(ctx context.Context, keys []string) error {
 	return c.writeFailure("delete", err, failureOfKeys(keys, failures))
 }
 
-// writeFailure returns the reason why a write was rejected, or else its failure with the names of the cache and the operation.
+// writeFailure returns the error of a write. rejection is the reason why nothing was written, such as an invalid key,
+// and is returned without added text. failure comes from the attempt, and gets the names of the cache and the
+// operation.
 func (c *cache) writeFailure(operation string, rejection, failure error) error {
 	if rejection != nil || failure == nil {
 		return c.member.absence.masked(rejection)
