@@ -169,7 +169,8 @@ func (p *rootPackage) rows(t *testing.T, structure, prefix string, rules map[str
 	return rows
 }
 
-// rules returns, by field, the rules in the methods of a struct and of its nested structs. Those of Config include the conflicts that NewTagged reports.
+// rules returns, by field, the rules in the methods of a struct and of its nested structs, and in a function such as
+// validateConfig. Those of Config include the conflicts that NewTagged reports.
 func (p *rootPackage) rules(structure string) map[string][]string {
 	owners := []string{structure, "erased" + structure}
 	for _, field := range p.fields(structure) {
@@ -189,7 +190,8 @@ func (p *rootPackage) rules(structure string) map[string][]string {
 	}
 	for _, file := range p.files {
 		for function := range nodes[*ast.FuncDecl](file) {
-			owned := function.Recv != nil && slices.Contains(owners, receiverOf(function))
+			owned := function.Name.Name == "validate"+structure ||
+				function.Recv != nil && slices.Contains(owners, receiverOf(function))
 			for node := range ast.Preorder(function) {
 				switch n := node.(type) {
 				case *ast.CompositeLit:
