@@ -83,8 +83,10 @@ func (q *quoter) stalenessAndSpeed() string {
 			rate(fewWrites, name), rate(fewWrites+away, name), rate(manyWrites, name), rate(manyWrites+away, name),
 		})
 	}
-	const hit = "\nRedis is on loopback unless a column says otherwise. A hit takes %.0f ns and allocates nothing.\n"
-	return t.markdown() + fmt.Sprintf(hit, q.number(q.result("hit", "nearcache")))
+	const hit = "\nRedis is on loopback unless a column says otherwise. " +
+		"A hit allocates nothing, and takes %.0f ns: %s as long as otter's with a TTL.\n"
+	againstOtter := q.result("hit", "hit, against otter's GetIfPresent with TTL")
+	return t.markdown() + fmt.Sprintf(hit, q.number(q.result("hit", "nearcache")), againstOtter)
 }
 
 // build quotes the services with one cached type, whose rows come first.
@@ -101,7 +103,7 @@ func (q *quoter) build() string {
 // quotedFigures are the rows of the table in docs/modes.md.
 var quotedFigures = []struct{ label, suite, measurement string }{
 	{"a hit, against otter with a TTL", "hit", "hit, against otter's GetIfPresent with TTL"},
-	{"what one tag adds to a hit", "features", "an item of a Tagged, with one tag"},
+	{"a hit with one tag, against a hit without", "features", "a hit with one tag, against a plain hit"},
 	{"a `Get` hit of the go-redis drop-in", "goredis", "Get: attached"},
 	{"the same with go-redis's built-in cache", "goredis", "Get: own cache"},
 	{"a miss that Redis serves, p50, against `GET` and `PTTL`", "miss", "miss, p50 against a bare GET and PTTL"},
