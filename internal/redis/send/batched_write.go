@@ -32,7 +32,7 @@ func (w *BatchedWrite) Do(ctx context.Context, command rueidis.Completed) rueidi
 	return w.DoMulti(ctx, command)[0]
 }
 
-// DoMulti sends a write, followed by reads, in the same batch.
+// DoMulti sends a write, followed by reads, in the same batch. If ctx ends first, the batch is still sent: see Wait.
 func (w *BatchedWrite) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
 	joined, first := w.owner.batcher.submit(ctx, commands)
 	if err := joined.await(ctx); err != nil {

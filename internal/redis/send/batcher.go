@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	maxRoundTrips = 2                     // with more concurrent round trips, commands are batched
+	maxRoundTrips = 2                     // with more concurrent round trips to a server, callers share round trips
 	maxBatch      = 128                   // the most commands or fetches in one shared round trip
-	maxOverlap    = 8                     // with more unanswered batches, use all shared connections
+	maxOverlap    = 8                     // with more batches in flight, rueidis's first connection is not preferred
 	batchingTime  = 10 * time.Millisecond // how long batching stays on after a write has found the node busy
 	promptTime    = 20 * time.Millisecond // how long a batch's callers wait before each starts its own timer
 )

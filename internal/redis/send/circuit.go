@@ -34,7 +34,7 @@ func (c *Circuit) Allow(key string) error {
 	return ErrCircuitOpen
 }
 
-// IsOpen reports whether the server has not replied since a failure.
+// IsOpen reports whether reads skip the server, because it seemed down at a failed command and has not answered since.
 func (c *Circuit) IsOpen() bool { return c.nextProbe.Load() != 0 }
 
 // Close records that the server is reachable.

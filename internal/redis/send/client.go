@@ -36,7 +36,7 @@ type Config struct {
 	settings.Settings
 	Address      string
 	Redis        rueidis.Client // nil without Redis
-	Pinned       *conn.Pinned   // the connections of a primary; otherwise nil
+	Pinned       *conn.Pinned   // a primary's data connections, bound to one server process; otherwise nil
 	Replica      bool           // the server is a replica: failed reads are not retried, but go to the primary
 	SharedOnly   bool           // no command gets an exclusive connection
 	LongestWrite time.Duration  // the timeout of a large write, which may outlast its caller
@@ -106,8 +106,8 @@ func (c *Client) Healthy() bool {
 func (c *Client) isSlow() bool { return c.slow.active() }
 func (c *Client) markSlow()    { c.slow.start(c.RemoteTimeout) }
 
-// RoundTrip calls do with RemoteTimeout and a trace span, updates the circuit breaker, and removes passwords from the
-// error. A nil reply is not an error.
+// RoundTrip calls do with a trace span and a timeout: RemoteTimeout, or that of WithTimeLimit. It updates the circuit
+// breaker, and removes passwords from the error. A nil reply is not an error.
 func (c *Client) RoundTrip(ctx context.Context, operation string, commands int, do func(context.Context) error) error {
 	c.inFlight.Add(1)
 	defer c.inFlight.Add(-1)

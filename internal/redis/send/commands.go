@@ -55,8 +55,8 @@ const inlineTimeout = 10 * time.Millisecond
 // goroutines. Without it, one caller on loopback does 32 % fewer deletions a second. If the result is false, the key
 // may still exist, and the caller must use the slower Delete.
 func (c *Client) DeleteInline(ctx context.Context, key string) (ok bool) {
-	// While batching is on, leave the key to the caller. A batched DEL could run after inlineTimeout, when nothing
-	// tracks it, and remove the caller's next write.
+	// While batching is on, leave the deletion to the caller's slower path. A batched DEL is sent even after
+	// inlineTimeout, when nobody waits for it. It could then remove the caller's next write of the key.
 	if c.isSlow() || c.batcher.active() {
 		return false
 	}
@@ -80,11 +80,11 @@ type Value struct {
 	Message *rueidis.RedisMessage // nil if the key holds no string
 
 	// Direct means that this server has answered, and not the target of a redirection, so L1 may cache the value. Under
-	// per-key tracking it also means that the key was registered, unless Unregistered is set.
+	// per-key tracking it also means that Redis will push the key's next change, unless Unregistered is set.
 	Direct bool
 
-	// Unregistered means that the key does not exist, and was therefore not registered for per-key tracking: see
-	// ExistingKeys.
+	// Unregistered means that the key does not exist, and was therefore kept out of Redis's table for per-key tracking.
+	// Redis will not push the key's creation. See ExistingKeys.
 	Unregistered bool
 }
 

@@ -44,7 +44,8 @@ func (c *Client) Fetch(ctx context.Context, key string) Fetched {
 			return Fetched{PTTL: AbsentKey, Began: began, Direct: values[0].Direct, Unregistered: true}
 		}
 	}
-	if c.registrar != nil && registrationOf(ctx) == NoKeys { // skip the queue, which would register the key
+	// This read must not add its key to Redis's tracking table. Skip the fetch queue, whose round trips add all keys.
+	if c.registrar != nil && registrationOf(ctx) == NoKeys {
 		return c.fetchOne(ctx, fetch{key: key})
 	}
 	fromPrimary := conn.IsFromPrimary(ctx)
@@ -132,7 +133,8 @@ func (c *Client) fetchAll(ctx context.Context, batch []*fetch) error {
 	})
 }
 
-// fetchHere makes one attempt at this server. It returns only errors that a retry might cure.
+// fetchHere sends the fetches to this server once, and follows no redirection. It returns only errors that a retry
+// might cure. Other errors go into each fetch's Err.
 func (c *Client) fetchHere(ctx context.Context, batch []*fetch, exclusive bool) error {
 	switch {
 	case exclusive && len(batch) == 1:

@@ -17,9 +17,10 @@ const (
 	maxQueueWait = 5 * time.Millisecond
 )
 
-// A fetchQueue merges concurrent fetches into one MGET. The first maxRoundTrips go out at once, on their readers'
-// goroutines. Later fetches wait, and share the next round trip. Without the queue, 64 readers get 45 % fewer misses a
-// second. The batcher cannot replace it, because a pipeline still has one GET per key.
+// A fetchQueue merges concurrent fetches into one round trip, with one MGET where usesMGET allows it. The first
+// maxRoundTrips go out at once, on their readers' goroutines. Later fetches wait, and share the next round trip.
+// Without the queue, 64 readers get 45 % fewer misses a second. The batcher cannot replace it, because a pipeline still
+// has one GET per key.
 type fetchQueue struct {
 	send  func([]*fetch) // makes one round trip, and calls deliver
 	spare sync.Pool      // of *fetch

@@ -19,7 +19,7 @@ import (
 // connection's.
 type hedgedRead struct {
 	connection conn.KeyTracking
-	before     conn.Progress // the connection's totals before the read
+	before     conn.Progress // the tracking connection's traffic counters before the read
 	hedgeDelay time.Duration
 	commands   rueidis.Commands // pinned, so that rueidis does not recycle them
 	deadline   time.Time        // when the whole round trip times out

@@ -13,14 +13,14 @@ import (
 // exceeds the server's output buffer limit, Redis also closes the connection, and the writes in flight on it fail.
 
 const (
-	largeValueBytes = maxBatchBytes // the limit for replies; Isolating has a lower limit for writes
+	largeValueBytes = maxBatchBytes // a larger value, read or written, makes expectsLarge true
 	largeValueTime  = time.Minute   // how long reads use exclusive connections after a large value
 )
 
 func (c *Client) markLarge() { c.large.start(largeValueTime) }
 
-// expectsLarge reports whether a large value was read or written within largeValueTime. All reads then use exclusive
-// connections, because the size of a reply is not known in advance.
+// expectsLarge reports whether a large value was read or written within largeValueTime. Reads of values then use
+// exclusive connections, if those are available, because the size of a reply is not known in advance.
 func (c *Client) expectsLarge() bool { return c.large.active() }
 
 // noteReply records whether a read has returned a large value.

@@ -54,7 +54,8 @@ func (c *Client) buildBatch(n int, build Builder) (commands rueidis.Commands, by
 	return commands, bytes
 }
 
-// pipeline sends commands in one round trip, and redirected ones in a second. It retries if all commands are reads.
+// pipeline sends commands in one round trip, and redirected ones in a second. If all commands are reads, it retries
+// after a network error or a demotion.
 func (c *Client) pipeline(
 	ctx context.Context, redis rueidis.Client, operation string,
 	commands rueidis.Commands, exclusive bool, build Builder,

@@ -36,7 +36,7 @@ func (c *Client) RecheckRefusals(ctx context.Context) {
 	}
 }
 
-// An attempt is a refused operation that may be tried again.
+// An attempt is a test, now due, of whether the server still refuses an operation.
 type attempt struct {
 	kind      refusalKind
 	operation Operation
@@ -64,7 +64,8 @@ func (r *Refusals) takeDue(ctx context.Context) (due []attempt) {
 	return due
 }
 
-// endAttempted records that the operation of an attempt is no longer refused for the same reason.
+// endAttempted ends the refusal that an attempt has tested, for that operation. The test has succeeded, or has failed
+// for another reason.
 func (r *Refusals) endAttempted(ctx context.Context, a attempt) {
 	r.end(ctx, func(kind refusalKind, _ *refusal) Operation {
 		if kind == a.kind {

@@ -30,8 +30,8 @@ func (r Refusal) String() string {
 // An Operation is what Redis refuses. Operations can be combined into a set.
 type Operation uint8
 
-// The operations. Deletions and scripts are reported as writes.
-// They are kept apart because their success does not show that Redis stores values.
+// The operations. Deletions and scripts are reported as writes. They are recorded separately, because their success
+// does not show that Redis stores values: a full server still accepts DEL.
 const (
 	Reads Operation = 1 << iota
 	Writes
@@ -99,7 +99,8 @@ func reasonOf(err error) string {
 // IsRefusal reports whether err is a reply that counts as a Refusal.
 func IsRefusal(err error) bool { return reasonOf(err) != "" }
 
-// IsUnsupported reports whether the ACL, the server or a proxy does not offer a command at all.
+// IsUnsupported reports whether err is an ACL denial, or an error reply that reasons does not list, such as "unknown
+// command". The server or a proxy then presumably does not offer the command to this user.
 func IsUnsupported(err error) bool {
 	return reasonOf(err) == reasonRights || reasonOf(err) == reasonOther
 }

@@ -173,7 +173,8 @@ func (r *Refusals) end(ctx context.Context, ended func(refusalKind, *refusal) Op
 }
 
 // Allow returns an error while the server refuses a group of operations, Reads or Writes, so that the caller skips the
-// server. After each backoff delay it lets one request pass as a test.
+// server. After each backoff delay it lets one request pass as a test. It ignores a refusal of deletions alone, and an
+// ACL denial of the keys under one prefix.
 func (r *Refusals) Allow(group Operation) error {
 	if !r.exist() {
 		return nil
@@ -205,8 +206,8 @@ func (r *Refusals) describe(kind refusalKind, found *refusal) Refusal {
 	}
 }
 
-// Refuses reports whether the server refuses a group of operations, Reads or Writes. Unlike Allow, it never lets a test
-// request pass.
+// Refuses reports whether the server refuses a group of operations, Reads or Writes, even for only some keys. A refusal
+// of deletions alone does not count. Unlike Allow, Refuses does not use up the request that may pass as a test.
 func (r *Refusals) Refuses(group Operation) bool {
 	if !r.exist() {
 		return false

@@ -30,7 +30,8 @@ func newRegistrar(c *Client) *registrar {
 	return &registrar{Client: c.Redis, owner: c, hedges: hedgeSchedule{start: start}}
 }
 
-// SetKeyTracking makes reads use a new tracking connection. Call it before L1 starts the epoch of that connection.
+// SetKeyTracking makes reads use a new tracking connection, under per-key tracking. Call it before L1 caches replies
+// again. Otherwise a key could be registered on the old connection, whose invalidations no longer arrive.
 func (c *Client) SetKeyTracking(connection conn.KeyTracking) { c.registrar.use(connection) }
 
 func (r *registrar) use(connection conn.KeyTracking) { r.connection.Store(&connection) }
@@ -58,8 +59,8 @@ func doMulti(
 	return redis.DoMulti(ctx, commands...), true
 }
 
-// read sends reads on the tracking connection if it can, with a hedged read on a data connection. registered reports
-// whether Redis will push the next change of the keys. All arguments of the commands must be keys.
+// read sends reads on the tracking connection if it can, and repeats them on a data connection if the reply is late.
+// registered reports whether Redis will push the next change of the keys. All arguments of the commands must be keys.
 func (r *registrar) read(
 	ctx context.Context, commands rueidis.Commands,
 ) (results []rueidis.RedisResult, registered bool) {
@@ -91,7 +92,8 @@ func (r *registrar) read(
 	return r.DoMulti(ctx, copyCommands(r, commands)...), false
 }
 
-// usesMGET reports whether one command may read several keys.
+// usesMGET reports whether a read may use MGET. It may not in a cluster, where keys have different slots, or on a
+// tracking connection to Redis before 7.0, which can corrupt the reply.
 func (c *Client) usesMGET(ctx context.Context) bool {
 	if c.Router.Slotted() {
 		return false
@@ -103,8 +105,8 @@ func (c *Client) usesMGET(ctx context.Context) bool {
 	return connection == nil || connection.AllowsMGET()
 }
 
-// carries reports whether a tracking connection can send the commands, which it cannot if they include an MGET that is
-// unsafe there. usesMGET has checked that, but a reconnect may have replaced the connection since.
+// carries reports whether a tracking connection can send the commands. It cannot send MGET to Redis before 7.0, which
+// can corrupt the reply. usesMGET has checked that, but a reconnect may have replaced the connection since.
 func carries(connection conn.KeyTracking, commands rueidis.Commands) bool {
 	isMGET := func(command rueidis.Completed) bool { return command.Commands()[0] == "MGET" }
 	return connection.AllowsMGET() || !slices.ContainsFunc(commands, isMGET)
@@ -129,7 +131,8 @@ func keysOf(commands rueidis.Commands) (keys []string) {
 	return slices.Compact(keys)
 }
 
-// readOn reads on the tracking connection. It reports false unless a primary has answered every command.
+// readOn reads on the tracking connection. ok is false if a command gets no reply, or a replica's refusal. If ctx comes
+// from conn.FromPrimary, readOn also asks for the server's role, and ok is false if the server is no primary.
 func (r *registrar) readOn(
 	ctx context.Context, connection conn.KeyTracking, commands rueidis.Commands,
 ) (results []rueidis.RedisResult, ok bool) {
@@ -170,7 +173,7 @@ func (c *Client) Register(ctx context.Context, keys ...string) error {
 }
 
 // RegisterPromptly is Register for a read that must not be delayed. It skips a late tracking connection, and waits at
-// most the hedge delay. It reports whether all keys are registered.
+// most HedgeDelay. It reports whether Redis will push the next change of all keys, under per-key tracking.
 func (c *Client) RegisterPromptly(ctx context.Context, keys []string) bool {
 	if c.registrar == nil || c.registrar.promptConnection() == nil {
 		return false
@@ -180,8 +183,8 @@ func (c *Client) RegisterPromptly(ctx context.Context, keys []string) bool {
 	return c.Register(brief, keys...) == nil
 }
 
-// HedgeRoundTrips is how many usual round trips HedgeDelay lasts. A fence takes two, and may first wait for the two of
-// the fence in progress. The fifth is a margin.
+// HedgeRoundTrips is how many usual round trips a read waits for the tracking connection: see HedgeDelay. The wait must
+// cover a fence, which takes two, and may first wait for the two of the fence in progress. The fifth is a margin.
 const HedgeRoundTrips = 5
 
 // HedgeDelay is at least RemoteTimeout divided by minHedgeDelayShare, which allows for a busy scheduler.

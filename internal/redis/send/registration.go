@@ -11,7 +11,7 @@ import (
 type Registration uint8
 
 // The values of Registration. With ExistingKeys and AllKeys, a reader that finds a registered key missing must write
-// the key or call l2.Registrations.End.
+// the key or call l2.Registrations.End. Otherwise the key stays in Redis's tracking table.
 const (
 	NoKeys       Registration = iota // the default: the read uses a data connection, and L1 must not cache the reply
 	ExistingKeys                     // a first round trip, on a data connection, finds the missing keys to leave out
@@ -20,7 +20,8 @@ const (
 
 type registrationKey struct{}
 
-// Registering returns a context that tells Fetch, Values and the reads of ValueReader which keys to register.
+// Registering returns a context that tells Fetch, Values and the reads of ValueReader which keys to add to Redis's
+// tracking table, under per-key tracking.
 func Registering(ctx context.Context, keys Registration) context.Context {
 	if keys == NoKeys {
 		return ctx
@@ -33,11 +34,12 @@ func registrationOf(ctx context.Context) Registration {
 	return keys
 }
 
-// MayRegister reports whether a read with the context may register keys. A reply from a data connection does not rule
-// that out: the tracking connection may have sent the same read, and answered late.
+// MayRegister reports whether a read with the context may add keys to Redis's tracking table. A reply from a data
+// connection does not rule that out: the tracking connection may have sent the same read, and answered late.
 func MayRegister(ctx context.Context) bool { return registrationOf(ctx) != NoKeys }
 
-// mustFindAbsent reports whether a read may register only existing keys, and so must call findAbsent first.
+// mustFindAbsent reports whether a read must keep missing keys out of Redis's tracking table, and so must call
+// findAbsent first.
 func (c *Client) mustFindAbsent(ctx context.Context) bool {
 	return c.registrar != nil && registrationOf(ctx) == ExistingKeys
 }

@@ -18,7 +18,8 @@ import (
 )
 
 // Read is RoundTrip for reads, with retries after a network error or a demotion. A restart of the server breaks every
-// idle connection, so the first attempt may fail although the server is up.
+// idle connection, so the first attempt may fail although the server is up. Read does not retry at a replica, or after
+// a refused handshake.
 func (c *Client) Read(ctx context.Context, operation string, commands int, do func(context.Context) error) error {
 	return c.RoundTrip(ctx, operation, commands, func(ctx context.Context) error {
 		return Retry(ctx, func() error { return do(ctx) }, func(err error) bool {
@@ -146,8 +147,8 @@ func (c *Client) Once(
 	return direct, err
 }
 
-// noteWrite is called after the round trip of a write. It turns batching on if the node is busy, and marks the server
-// as slow if the write got no reply.
+// noteWrite is called after the round trip of a write. It turns batching on if the node is busy. It marks the server as
+// slow if the write got no reply, unless the caller's context has ended.
 func (c *Client) noteWrite(ctx context.Context, err error) {
 	if !reply.IsNetworkError(err) {
 		c.batcher.startIfBusy(c.inFlight.Load())
@@ -156,8 +157,8 @@ func (c *Client) noteWrite(ctx context.Context, err error) {
 	}
 }
 
-// Redirects reports whether a command was not executed and must go to another server.
-// It refreshes the topology if that may have changed.
+// Redirects reports whether a command was not executed and must go to another server. It refreshes the topology if that
+// may have changed. For a single server it is always false.
 func (c *Client) Redirects(err error) bool {
 	if err == nil || c.Router.Redirector() == nil {
 		return false

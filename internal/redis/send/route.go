@@ -10,7 +10,8 @@ import (
 )
 
 // WaitForPrimary returns the client for a write that has no fallback. During a failover, that client retries for up to
-// RemoteTimeout until the server's address leads to a primary, whereas c.Redis fails fast.
+// RemoteTimeout until the server's address leads to a primary, whereas c.Redis fails fast. Any argument other than a
+// primary's c.Redis is returned unchanged.
 func (c *Client) WaitForPrimary(redis rueidis.Client) rueidis.Client {
 	if redis == c.Redis && c.Pinned != nil {
 		return c.Pinned.Client()

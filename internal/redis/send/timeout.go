@@ -50,7 +50,8 @@ func (l *lazyTimeout) Done() <-chan struct{} {
 	l.start.Do(func() {
 		t := new(timed)
 		if callers, ok := l.Context.Deadline(); ok && !callers.After(l.deadline) {
-			// A second timer could fire first, and would use the caller's context after the call has returned.
+			// The parent's deadline comes first, so start no second timer. That timer could fire before the parent's,
+			// and would use the caller's context after the call has returned.
 			t.Context, t.cancel = context.WithCancel(l.Context)
 		} else {
 			t.Context, t.cancel = background.WithDeadline(l.Context, l.deadline)
@@ -93,8 +94,8 @@ func Await[T any](ctx context.Context, results <-chan T) (result T, ok bool) {
 // Err is nil until Done is closed, as for every context. So Err does not compare the deadline with the clock.
 func (l *lazyTimeout) Err() error { return l.inner().Err() }
 
-// Value also answers conn.LimitedKey and conn.PromptCancelKey itself, which saves two calls of context.WithValue, and
-// their allocations, for each round trip.
+// Value also answers conn.LimitedKey, which marks the library's own commands, and conn.PromptCancelKey if the caller's
+// context can end. That saves two calls of context.WithValue, and their allocations, for each round trip.
 func (l *lazyTimeout) Value(key any) any {
 	switch key.(type) {
 	case conn.LimitedKey:
