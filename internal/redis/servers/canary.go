@@ -87,13 +87,14 @@ func (c *canary) test(ctx context.Context, source doubtable) {
 	if overdue && !write.ended() {
 		evidence := fmt.Errorf("%w: waited for %v and fenced", errCanaryUnheard, p.MaxStaleness)
 		if p.Degrade {
-			s.Tracking.degrade(ctx, connection, evidence) // the next connection must then pass a probe first
+			s.Tracking.degrade(ctx, connection, evidence) // the next connection must then pass a test write first
 		}
 		source.Doubt(status.Epoch, evidence)
 	}
 }
 
-// write sets the canary's key. Under per-key tracking it registers the key first.
+// write sets the canary's key. Under per-key tracking it first reads the key on the tracking connection, so that Redis
+// pushes the write.
 func (c *canary) write(ctx context.Context) (direct bool, err error) {
 	set := func() (err error) {
 		direct, err = c.server.Send.Set(ctx, c.key, nil, canaryTTL+2*c.pool.Canary)

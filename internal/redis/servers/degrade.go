@@ -30,7 +30,8 @@ func (t *Tracking) degrade(ctx context.Context, connection uint64, reason error)
 		slog.String("error", reason.Error()))
 }
 
-// promote returns a degraded server to tracking, after the tracking connection with this number has passed its probe.
+// promote makes L1 rely on tracking again for a degraded server, after the tracking connection with this number has
+// delivered the invalidation of a test write. It does nothing if that connection has since been lost.
 func (t *Tracking) promote(ctx context.Context, connection uint64) {
 	s, p := t.server, t.pool
 	changed := t.mode.promote(connection)

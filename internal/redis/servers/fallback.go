@@ -17,27 +17,27 @@ const (
 type fallbackState string
 
 const (
-	onPrimary       fallbackState = "on the primary"      // the primary's own tracking connection is the source
-	leavingPrimary  fallbackState = "leaving the primary" // a replica has taken over: close the own connection
+	onPrimary       fallbackState = "on the primary"      // the primary's tracking connection is in use
+	leavingPrimary  fallbackState = "leaving the primary" // a replica took over: close the primary's tracker
 	onReplica       fallbackState = "on a replica"
-	awaitingReplica fallbackState = "awaiting a replica"   // there is no source, and another replica may take over
-	connecting      fallbackState = "connecting"           // there is no source: open the own connection
-	backingOff      fallbackState = "backing off"          // there is no source, and the last attempt was recent
-	replacingOwn    fallbackState = "replacing the source" // L1 is not using the own connection: reopen it
+	awaitingReplica fallbackState = "awaiting a replica"   // no invalidations: a replica may still take over
+	connecting      fallbackState = "connecting"           // no invalidations: track the primary now
+	backingOff      fallbackState = "backing off"          // no invalidations: the last attempt was recent
+	replacingOwn    fallbackState = "replacing the source" // L1 ignores the primary's tracker: reopen it
 )
 
 // sourceFacts is a snapshot of where a primary's invalidations come from. fallbackLoop decides its next step from it.
 type sourceFacts struct {
 	followed        bool // a replica delivers the invalidations
 	hasOwn          bool // the primary has its own tracking connection
-	ownIgnored      bool // that connection is live, but L1 is not, because an event was dropped during a switch
+	ownIgnored      bool // the primary's tracking connection is live, but L1 missed that event during a switch
 	needPrimary     bool // no replica may take over until the primary has been tracked again
 	severalReplicas bool
 }
 
 // A fallback holds the timers of fallbackLoop. They and the sourceFacts determine the fallbackState.
 type fallback struct {
-	ignoredSince  time.Time // since when sourceFacts.ownIgnored is true, or zero
+	ignoredSince  time.Time // since when L1 has ignored the primary's live tracking connection, or zero
 	awaitingSince time.Time // since when the node has waited for another replica, or zero
 	nextAttempt   time.Time
 	backoff       background.Backoff

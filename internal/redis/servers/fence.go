@@ -14,8 +14,8 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// Fence returns once L1 has applied every write that was acknowledged before the call. If a replica does not catch up
-// in time, L1 stops serving that replica's entries until it does.
+// Fence returns once L1 has applied every write that was acknowledged before the call. If a replica that is read does
+// not catch up in time, Fence still succeeds, but L1 stops serving that replica's entries until it does.
 func (p *Pool) Fence(ctx context.Context) error {
 	since := replica.NextTick()
 	if p.unowned != nil {
@@ -47,8 +47,8 @@ func (s *Server) fenceOrSuspendReplica(ctx context.Context, since localcache.Ins
 	return err
 }
 
-// FencePrimaries is Fence for a caller that reads all keys of some primaries and no replica, such as a mirror. It also
-// refreshes the Placement of those primaries.
+// FencePrimaries is Fence for a caller that reads all keys of some primaries and no replica, such as a mirror. In a
+// cluster, it also asks those primaries again who owns and imports each slot: see Placement.
 func (p *Pool) FencePrimaries(ctx context.Context, primaries []*Server) error {
 	began := localcache.Now()
 	return p.timeFence(ctx, func() error {
@@ -76,7 +76,7 @@ func (p *Pool) timeFence(ctx context.Context, fence func() error) error {
 }
 
 // FenceForRead fences this server, with a timeout of RemoteTimeout. If it fails, the read can ask Redis instead of L1.
-// Pass the error to Fenced.
+// Test the error with Fenced, because a lagging replica causes an error although the primary was fenced.
 func (s *Server) FenceForRead(ctx context.Context) error {
 	return s.fenceWithin(ctx, s.pool.RemoteTimeout)
 }
@@ -109,8 +109,9 @@ func (s *Server) fence(ctx context.Context, since localcache.Instant) (r *replic
 // use an older fetch or replica, because a caller such as package session goes on reading after a failed fence.
 func (s *Server) LastFence() localcache.Instant { return s.replicas.minWatermark.Load() }
 
-// Fenced reports whether a fence with this result has succeeded at least for the primary. That includes ErrBehind,
-// after which the read avoids the replica. It excludes ErrBehind as the reason for a lost tracking connection.
+// Fenced reports whether a fence with this result has succeeded at least for the primary. ErrBehind counts as success:
+// only the replica lags, and the read avoids it. It does not count if it comes with ErrLinkDown, which means that the
+// lagging replica was the one that delivered the primary's invalidations.
 func Fenced(err error) bool {
 	return err == nil || errors.Is(err, replica.ErrBehind) && !errors.Is(err, tracking.ErrLinkDown)
 }
@@ -133,8 +134,8 @@ func (t *Tracking) fence(ctx context.Context) error {
 // errOpening is the error of a fence while the first attempt to open the server's tracking connection is still running.
 var errOpening = errors.New("the server's first connection is being opened")
 
-// fenceSource is fence, even for a degraded server. If the node switches between the primary's and a replica's
-// connection meanwhile, it fences the new source.
+// fenceSource fences the connection or bus that delivers the server's invalidations, even for a degraded server. If the
+// node switches between the primary's and a replica's connection meanwhile, it fences the new connection.
 func (t *Tracking) fenceSource(ctx context.Context) error {
 	for {
 		source := t.source()

@@ -26,8 +26,9 @@ func (rs *replicaSelector) requirePrimary() { rs.needPrimary.Store(true) }
 
 func (rs *replicaSelector) wakeFallback() { rs.moved.Give() }
 
-// switchToReplica starts to follow the candidate replica without flushing L1, if no write can fall between the two
-// connections. That holds if the replica's pushes began before asOf, the watermark of the present source.
+// switchToReplica starts to take invalidations from the candidate replica without flushing L1, if no write can fall
+// between the two tracking connections. That holds if the replica's pushes began before asOf, the watermark of the
+// connection in use.
 func (rs *replicaSelector) switchToReplica(asOf localcache.Instant) {
 	s, r := rs.primary, rs.candidate.Load()
 	if r != nil && s.MayFollowReplica() && !s.Degraded() {
@@ -53,8 +54,8 @@ func (r *replicaState) takeOver(asOf localcache.Instant) {
 	r.selector.follow(r)
 }
 
-// follow makes a replica the source of invalidations, in place of a source that is still live. The caller holds the
-// replica's lock.
+// follow makes a replica deliver the primary's invalidations, in place of a tracking connection that is still live. The
+// caller holds the replica's lock.
 func (rs *replicaSelector) follow(r *replicaState) {
 	rs.followed.Store(r)
 	rs.wakeFallback()
@@ -81,8 +82,9 @@ func (rs *replicaSelector) onReplicaWatermark(r *replicaState, asOf localcache.I
 	}
 }
 
-// restartOn makes a replica the source of invalidations after a period without one. L1 starts a new epoch, because
-// writes may have been missed. The caller holds the replica's lock.
+// restartOn makes a replica deliver the primary's invalidations, after a period in which nothing did. L1 discards the
+// primary's entries, because writes may have been missed. restartOn does nothing if the replica's heartbeats come from
+// another primary than the data connections reach. The caller holds the replica's lock.
 func (rs *replicaSelector) restartOn(r *replicaState, asOf localcache.Instant) {
 	s := rs.primary
 	samePrimary := s.pinned.Vouch(r.clock.Primary())

@@ -44,7 +44,8 @@ func (s *Server) TrackedSince(since localcache.Instant, bound time.Duration) boo
 }
 
 // Gaps counts the times when the server's keys may have changed without a push, as in a reconnect. The count grows
-// before the watermark passes such a change. Unlike L1's epoch, it ignores local flushes and slot moves.
+// before the watermark passes such a change. A flush of L1 that the program asks for does not count, nor does a slot
+// move that the primary's own tracking connection reports.
 func (s *Server) Gaps() uint64 { return s.mode.gaps.Load() }
 
 // CheckTracked returns an error if one of the primaries currently sends no invalidations for a prefix. The error wraps
@@ -78,8 +79,9 @@ func (s *Server) Unreachable() bool { return s.pool.protocol.unreachable(s) }
 // markReachable closes the server's circuit breaker, so that reads go to the server again.
 func (s *Server) markReachable() { s.Send.Circuit.Close() }
 
-// silent reports whether the server is unresponsive: it has answered no heartbeat or check that was sent within the
-// last RemoteTimeout. A command's timeout then indicates an outage, and not just a slow command.
+// silent reports whether the server is unresponsive: it has answered no heartbeat or periodic PING that was sent within
+// the last RemoteTimeout. A command's timeout then indicates an outage, and not just a slow command. silent is false
+// before the first answer, and if those commands are sent less often than once per RemoteTimeout.
 func (s *Server) silent() bool {
 	answered, interval := s.Tracking.lastAnswered()
 	timeout := s.pool.RemoteTimeout
@@ -131,8 +133,9 @@ func (s *Server) checkDataConnections(ctx context.Context) {
 	}
 }
 
-// redialsName reports whether the user has set ClientOption.ConnLifetime, so that connections are redialed and follow a
-// DNS change. Only a command replaces an expired connection, so a node whose reads all hit L1 must send one.
+// redialsName reports whether the user has set ClientOption.ConnLifetime for a single server, so that connections are
+// redialed and follow a DNS change. Only a command replaces an expired connection, so a node whose reads all hit L1
+// must send one.
 func (s *Server) redialsName() bool {
 	return s.pool.Redis.ConnLifetime > 0 && !s.inCluster() && !s.pool.usesSentinels()
 }

@@ -56,8 +56,8 @@ func (p *primaries) finishLateOpen(ctx context.Context) {
 	p.route()
 }
 
-// verifyLate probes a server that was first reached after OpenLater. If the probe fails, it closes the tracking
-// connection, as Open would.
+// verifyLate tests that invalidations arrive from a server that was first reached after OpenLater. If the test fails,
+// it closes the tracking connection, as Open would.
 func (s *Server) verifyLate(ctx context.Context) error {
 	err := s.verify(ctx)
 	if err == nil {

@@ -31,10 +31,11 @@ func (m Mode) String() string {
 	return fmt.Sprintf("Mode(%d)", int(m))
 }
 
-// modeState changes a server's mode and the state of its L1 shard together, under one lock. Without Degrade, the mode
-// is always ByTracking.
+// modeState changes a server's mode and its shard (L1's state for that server) together, under one lock. Without
+// Degrade, the mode is always ByTracking.
 //
-// When the mode gets worse, it changes before L1 starts a new epoch. When it gets better, it changes afterwards. So a
+// Each switch from or to ByTracking starts a new epoch in L1, which discards the entries and the replies of running
+// fetches. When the mode gets worse, it changes before the new epoch. When it gets better, it changes afterwards. So a
 // fetch that may still fill L1 has seen the worse mode, and gives its entry the short TTL of that mode.
 type modeState struct {
 	shard     *localcache.Shard
@@ -42,12 +43,12 @@ type modeState struct {
 	changed   background.Signal // wakes recoveryLoop
 	mode      atomic.Int32
 	gaps      atomic.Uint64 // the result of Server.Gaps
-	lostEpoch atomic.Uint64 // the epoch that ended with the last tracking connection
+	lostEpoch atomic.Uint64 // L1's epoch when the last tracking connection was lost: see Server.LatestEpoch
 
 	mu          sync.Mutex
 	up          bool      // the tracking connection is live, even if the server is degraded
 	connections uint64    // how many tracking connections have been live; also the number of the latest
-	distrusted  bool      // the last connection may have missed writes, so L1 must not resume
+	distrusted  bool      // the last connection may have missed writes, so L1 must not reuse its entries
 	watermark   time.Time // the connection's watermark, which L1 does not use while degraded
 	since       time.Time // when the mode last changed, or zero
 	reason      error     // why the mode is not ByTracking
@@ -73,8 +74,9 @@ func (m *modeState) lastChange() (since time.Time, reason error) {
 func (m *modeState) countGap() { m.gaps.Add(1) }
 
 // connected handles a new tracking connection, and reports whether L1 now relies on it. L1 does not if the server is
-// degraded, because the connection must first pass a probe. unchanged means that the server has changed nothing since
-// the previous watermark. L1 then serves its old entries again, and resumed is true.
+// degraded, because the connection must first pass a test write. unchanged means that the server has changed nothing
+// since the previous watermark. L1 then serves its old entries again if it still can, and resumed is true. It cannot if
+// the previous connection may have missed writes.
 func (m *modeState) connected(asOf time.Time, unchanged bool) (protects, resumed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -161,7 +163,8 @@ func (m *modeState) degrade(connection uint64, reason error, best func() Mode) (
 	return true
 }
 
-// promote returns to ByTracking, if the verified connection is still live.
+// promote returns to ByTracking, if the tracking connection with this number, which has passed a test write, is still
+// live.
 func (m *modeState) promote(connection uint64) (changed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -47,7 +47,7 @@ func (c *placementCheck) end() { <-c.running }
 func (s *Server) Placement() *Placement { return s.placement.latest.Load() }
 
 // Flushed returns when an event from Redis, such as FLUSHALL or a slot move, last flushed the server's entries from L1.
-// An earlier Placement may lack that slot move.
+// A reply to CLUSTER NODES (a Placement) from before that instant may be outdated.
 func (s *Server) Flushed() localcache.Instant { return s.placement.flushed.Load() }
 
 func (s *Server) placedAfter(notBefore localcache.Instant) bool {

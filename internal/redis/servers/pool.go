@@ -30,7 +30,7 @@ type Pool struct {
 	primaries     *primaries // nil for a single server that answered Open
 	watch         watch
 	seed          maphash.Seed         // randomizes which replica this node prefers
-	contained     replica.MinWatermark // the result of Contained
+	contained     replica.MinWatermark // when no untracked server last held keys: see Contained
 	closed        atomic.Bool
 
 	keepsMissing atomic.Bool // set by KeepMissingKeys
@@ -88,8 +88,8 @@ func (p *Pool) discover() *primaries {
 func (p *Pool) discoverWith(newSource func(topology.Options) topology.Source) *primaries {
 	p.watch.start()
 	p.unowned = p.newServer(tracking.Node{Address: p.Redis.InitAddress[0]}, func(_ *Server, config *send.Config) {
-		// This Server sends through the redirector, which routes by slot. A command that is rebuilt for an exclusive
-		// connection has lost its slot.
+		// The placeholder Server sends through a cluster client, which routes by a command's slot. A command that is
+		// rebuilt for an exclusive connection has lost its slot, and could go to the wrong server.
 		config.SharedOnly = true
 	})
 	p.primaries = newPrimaries(p, newSource(p.topologyOptions()))

@@ -19,11 +19,11 @@ func (p *Pool) Tracked() []string { return *p.usable.Load() }
 // SetTracked sets the result of Tracked. Every live connection must track these prefixes.
 func (p *Pool) SetTracked(prefixes []string) { p.usable.Store(&prefixes) }
 
-// Retrack changes the prefixes of all tracking connections. When it returns, none is live with other prefixes.
-// The pool must not read replicas.
+// Retrack changes the prefixes of all tracking connections. When it returns, none is live with other prefixes. Do not
+// call it with ReadNodeSelector, which sends reads to replicas.
 func (p *Pool) Retrack(prefixes []string) {
-	// Hold the routing, so that no server is missed. One that opens meanwhile is either in the routing already, or
-	// picks up the new prefixes itself.
+	// Block changes of the routing, so that the loop below misses no server. A server that opens meanwhile is either in
+	// the routing already, or picks up the new prefixes itself.
 	if p.primaries != nil {
 		release := p.primaries.holdRouting()
 		defer release()

@@ -250,7 +250,8 @@ func (p *primaries) closeServer(ctx context.Context, s *Server) {
 	_ = s.close(ctx)
 }
 
-// route publishes the routing for the current view, and tells each server its replicas.
+// route publishes which server owns each key in the current topology, and tells each server its replicas. The keys of a
+// primary that is not open yet go to Pool.unowned.
 func (p *primaries) route() {
 	next := unownedRouting(p.pool.unowned, p.source.Kind() == topology.Cluster)
 	replicas := make(map[*Server][]tracking.Node)

@@ -114,7 +114,9 @@ func (t *Tracking) probe(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if s.Primary != nil || s.Degraded() { // one attempt: the caller retries, and L1 does not use the pushes yet
+	// Make only one attempt for a replica or a degraded server. The caller retries, and L1 does not rely on this
+	// connection's pushes yet.
+	if s.Primary != nil || s.Degraded() {
 		return t.probeOnce(limited, cmp.Or(s.Primary, s))
 	}
 	err := p.outlastStall(limited, func() error { return t.probeOnce(limited, s) })

@@ -29,8 +29,8 @@ type protocol interface {
 	capabilities() Capabilities
 
 	connect(context.Context, *Pool) error  // finds and opens the primaries
-	open(context.Context, *Server) error   // opens a data connection and the source; may be retried after a failure
-	verify(context.Context, *Server) error // tests that the source of an open server works
+	open(context.Context, *Server) error   // opens a data connection and starts invalidations; may be retried
+	verify(context.Context, *Server) error // tests that an open server's invalidations arrive
 	check(context.Context, *Server)        // checks the server's health; reconnectLoop calls it periodically
 	moved(*Server)                         // the data connections have been replaced; it must not block
 

@@ -11,8 +11,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// dialsToFollow is how many dials in a row must reach the same other primary before tracking moves there.
-// A load balancer leads to a different one each time.
+// dialsToFollow is how many dials in a row must reach the same other primary before the tracking connection moves
+// there. One dial proves nothing, because a load balancer may lead to a different server each time.
 const dialsToFollow = 3
 
 // Recheck tests whether the server's address now leads to another primary, after the caller has seen a sign of that. If

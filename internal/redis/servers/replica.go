@@ -33,7 +33,7 @@ type replicaState struct {
 	tracker         *tracking.Tracker // set by connect, before the replica is used
 	pinned          *conn.Pinned      // keeps reads on the tracked replica; nil if it is not read
 	clock           replica.Clock
-	delivered       atomic.Pointer[tracking.Position] // the offset up to which it has pushed; nil if unknown
+	delivered       atomic.Pointer[tracking.Position] // the replication offset it has pushed up to, or nil
 	since           atomic.Int64                      // a localcache.Instant: no push was missed since then
 	slots           atomic.Pointer[topology.SlotSet]  // the primary's slots; nil until a heartbeat confirms them
 	stableSlots     topology.StableSlots              // asks the primary for its slots
@@ -74,9 +74,9 @@ func (r *replicaState) Invalidate(key string) {
 	}
 }
 
-// onHeartbeat handles the push of a replication heartbeat. It flushes L1 if the heartbeat shows that the primary was
-// promoted, because that server may have been read while it was a lagging replica. It also flushes if the primary's
-// slots have changed.
+// onHeartbeat handles the push of a replication heartbeat. If the heartbeat shows that the primary was promoted, it
+// flushes the L1 entries that rely on this replica. The primary may have been read while it was itself a lagging
+// replica. onHeartbeat also flushes if the primary's slots have changed.
 func (r *replicaState) onHeartbeat(key string) {
 	name, ours := strings.CutPrefix(key, replica.HeartbeatsOf(r.server.Node.Address))
 	heartbeat, valid := replica.ParseHeartbeat(name)
@@ -97,14 +97,15 @@ func (r *replicaState) onHeartbeat(key string) {
 // may have another primary.
 func (r *replicaState) Flush() { r.flush(FlushAll) }
 
-// flush drops the L1 entries and the watermark that depend on the replica's earlier pushes.
+// flush discards the replica's watermark, and stops L1 from serving the values read from it. If the replica delivers
+// the primary's invalidations, flush drops the primary's entries too.
 func (r *replicaState) flush(why FlushReason) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.stalePositions = positionsInTransit
 	r.since.Store(int64(localcache.Now()))
 	if !r.clock.Confirms(r.slots.Load()) {
-		r.slots.Store(nil) // before the flush, so that no later fill sees the old slots
+		r.slots.Store(nil) // before the flush, or a later fetch could cache a key whose slot has left
 	}
 	r.forgetProgress()
 	if r.isFollowed() {
@@ -185,7 +186,7 @@ func (r *replicaState) advanceTo(asOf localcache.Instant) {
 		if r.pool.IsClosed() {
 			return
 		}
-		shard.RenewUnconfirmed() // a restarted replica may be behind its old watermark
+		shard.RenewUnconfirmed() // discard the old entries and watermark: a restarted replica may be behind them
 	}
 	shard.Confirm(asOf)
 }
@@ -239,7 +240,8 @@ func (r *replicaState) Connected() bool {
 func (r *replicaState) HeartbeatRefused(ctx context.Context, err error) {
 	const message = "nearcache: replication heartbeats cannot be written, so no replica can be followed; " +
 		"the user needs +eval, +info and ~" + replica.KeyPrefix + "*"
-	// While the primary's shard is down, its data connections may be about to move, so a missing run ID is no error.
+	// While the primary's invalidations are interrupted, its data connections may be about to move to another server. A
+	// missing run ID is then not worth a warning.
 	aboutToMove := !r.primary.Shard.Live() && errors.Is(err, conn.ErrNoRunID)
 	if !aboutToMove {
 		r.pool.warnOnce(ctx, &r.logged, message, r.primary.Node.Address, err)

@@ -19,7 +19,7 @@ type replicaSelector struct {
 	pool    *Pool
 	primary *Server
 	nodes   atomic.Pointer[[]tracking.Node] // the primary's replicas; one goroutine at a time sets them
-	changed background.Signal               // the nodes have changed
+	changed background.Signal               // signaled when the list of replicas has changed
 	checks  replica.Checks
 
 	// These fields are for reading from a replica (ReadNodeSelector).

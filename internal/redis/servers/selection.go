@@ -24,7 +24,7 @@ const reselectInterval = 10 * time.Second
 // A selection is the state of selectLoop.
 type selection struct {
 	*replicaSelector
-	current, previous *replicaState           // previous stays open and followed until current takes over
+	current, previous *replicaState           // the chosen replica, and the one it replaces, open while still followed
 	lastUsable        time.Time               // when current was last usable
 	unusable          int                     // how many replicas in a row were unusable
 	failed            []string                // the addresses of failed replicas, to skip
@@ -82,7 +82,7 @@ func (s *selection) review(nodes []tracking.Node) {
 	p, follows := s.pool, s.primary.MayFollowReplica()
 	grace := p.RemoteTimeout + 4*p.Heartbeat
 	if follows {
-		grace += 3 * replica.LeaseTTL // there may be no heartbeat writer yet
+		grace += 3 * replica.LeaseTTL // no node may be writing replication heartbeats yet
 	}
 	if s.previous != nil && !s.previous.isFollowed() {
 		s.close(s.previous)

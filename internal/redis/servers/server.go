@@ -167,8 +167,8 @@ func (s *Server) Process() Process {
 // AvoidsRole reports whether the server has refused ROLE, or may drop other replies because of it.
 func (s *Server) AvoidsRole() bool { return s.pinned != nil && s.pinned.AvoidsRole() }
 
-// ShardFor returns the shard of L1 in which a reply of this server about a key may be cached, or nil if the reply must
-// not be cached. direct is false for a reply that came after a redirection: see send.Value.
+// ShardFor returns the shard (L1's state for one server) under which a reply of this server about a key may be cached,
+// or nil if the reply must not be cached. direct is false for a reply that came after a redirection: see send.Value.
 //
 // The server must still own the key, or it would not push the key's next change. When a slot moves, the flush stops the
 // fetches that began earlier, and this check stops the later ones: see Pool.publish.

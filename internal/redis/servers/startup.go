@@ -74,8 +74,8 @@ func (p *primaries) connect(ctx context.Context) error {
 		return err
 	}
 
-	// Publish the servers before any key is routed to them. The redirector's dials then find them tracked, and skip the
-	// check that they belong to the cluster.
+	// Publish the list of servers before any key is routed to them. The cluster client that newRedirector makes then
+	// finds them tracked, and need not check at each dial that they belong to the cluster.
 	p.route()
 	var redirector rueidis.Client
 	err = pool.outlastStall(ctx, func() (err error) {
@@ -100,8 +100,8 @@ func (p *primaries) connect(ctx context.Context) error {
 	return nil
 }
 
-// openFirst opens the primaries that Open has discovered. It fails if one refuses tracking, or if none is reachable.
-// Otherwise run later retries the unreachable primaries.
+// openFirst opens the primaries that Open has discovered. If at least one opens, it tolerates those that are
+// unreachable or no longer primaries, and run retries them later. Any other error, such as refused tracking, fails it.
 func (p *primaries) openFirst(ctx context.Context, nodes []tracking.Node) error {
 	all := lists.Map(nodes, p.add)
 	results := p.openAll(ctx, all)

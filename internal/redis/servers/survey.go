@@ -46,7 +46,7 @@ func (p *Pool) Survey(ctx context.Context, unused string) *Survey {
 	return v
 }
 
-// ask collects the reports of some servers, in parallel.
+// ask asks some servers in parallel which slots they own or are migrating, and stores their reports.
 func (v *Survey) ask(ctx context.Context, some []*Server, unused string) {
 	v.asked = append(v.asked, some...)
 	var mu sync.Mutex
@@ -135,7 +135,7 @@ func (v *Survey) summarize() {
 // Close closes the connections to the servers that are not in the routing.
 func (v *Survey) Close(ctx context.Context) {
 	for _, s := range v.visited {
-		_ = s.close(ctx) // it has no goroutines to wait for
+		_ = s.close(ctx) // a temporary Server has no background loops to wait for
 	}
 }
 

@@ -124,8 +124,8 @@ func (tracked) verify(ctx context.Context, s *Server) error { return s.Tracking.
 func (tracked) check(context.Context, *Server)              {}
 func (tracked) moved(*Server)                               {}
 
-// unreachable reports whether the tracking connection is down. A degraded server has none, so it is unreachable if the
-// last attempt to track failed for another reason than a refusal.
+// unreachable reports whether the tracking connection is down. A degraded server may have none. It is unreachable only
+// if the last attempt to track failed for another reason than a refusal of tracking.
 func (tracked) unreachable(s *Server) bool {
 	if !s.Degraded() {
 		return !s.Shard.Live()
@@ -134,8 +134,9 @@ func (tracked) unreachable(s *Server) bool {
 	return !status.Live && status.LastError != nil && !errors.Is(status.LastError, tracking.ErrNoTracking)
 }
 
-// claims reports whether a heartbeat has confirmed that the server owns the key's slot. Otherwise the slot could arrive
-// and leave between two heartbeats, and nothing would flush its entries.
+// claims reports whether a heartbeat has confirmed that the server owns the key's slot. Without that check, the slot
+// could arrive and leave between two heartbeats, and nothing would flush its entries from L1. claims is always true for
+// a degraded server, whose entries have a short TTL.
 func (tracked) claims(s *Server, prefix, key string) bool {
 	slots := s.slots()
 	return s.Degraded() || slots != nil && slots.Has(tracking.Slot(prefix, key))

@@ -16,22 +16,23 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// An InvalidationSource reports which keys change: a tracker, a followed replica, or the bus.
+// An InvalidationSource reports which of a server's keys change. It is the server's tracking connection (a tracker),
+// that of a replica (FollowReplicas), or the bus.
 type InvalidationSource interface {
 	Fence(context.Context) error // returns nil only once all earlier writes have been delivered
 	Status() tracking.Status
 	Close(context.Context) error
 }
 
-// A doubtable source can be told to reconnect, when there is evidence that it misses writes, such as a lost canary
-// push.
+// A doubtable is an InvalidationSource that can be told to reconnect, when there is evidence that it misses writes. An
+// example is a canary's test write whose invalidation never arrives.
 type doubtable interface {
 	InvalidationSource
 	Doubt(epoch uint64, evidence error)
 }
 
-// Tracking connects L1's shard for one server to that server's source of invalidations. This file opens and closes the
-// source, and tracking_events.go handles what the source reports.
+// Tracking connects L1's state for one server to that server's InvalidationSource: a tracking connection or the bus.
+// This file opens and closes the InvalidationSource, and tracking_events.go handles what it reports.
 type Tracking struct {
 	pool     *Pool
 	server   *Server
@@ -41,13 +42,13 @@ type Tracking struct {
 
 	own         atomic.Pointer[InvalidationSource] // the server's tracker or the bus; a followed replica overrides it
 	opening     sync.Mutex                         // serializes reopen
-	slots       atomic.Pointer[topology.SlotSet]   // owned and not migrating, as the own source last reported
+	slots       atomic.Pointer[topology.SlotSet]   // owned and not migrating, as the server's own tracker last reported
 	probes      testWrites
 	switchUntil atomic.Int64              // the localcache.Instant until which Switching is true
 	checked     atomic.Pointer[time.Time] // with RequireBus: when the last answered PING was sent
 
 	mu      sync.Mutex
-	failure error     // why there is no source; on a bus, why the server does not answer
+	failure error     // why the server has no InvalidationSource; with RequireBus, also why its PING fails
 	since   time.Time // when the failure began
 	peer    string    // the result of Server.Peer
 }
@@ -71,7 +72,7 @@ func (t *Tracking) ownSource() InvalidationSource {
 	return nil
 }
 
-// dropOwnSource closes and forgets the server's own source, which must exist.
+// dropOwnSource closes and forgets the server's own tracking connection, which must exist.
 func (t *Tracking) dropOwnSource(ctx context.Context) {
 	own := *t.own.Swap(nil)
 	ctx, cancel := context.WithTimeout(ctx, t.pool.RemoteTimeout) // the user's dialer may hang
@@ -113,7 +114,7 @@ func (t *Tracking) setFailure(since time.Time, why error) {
 	t.since, t.failure = since, why
 }
 
-// replicaLeft records why the followed replica is no longer the source.
+// replicaLeft records why a replica has stopped delivering this primary's invalidations.
 func (t *Tracking) replicaLeft(why error) {
 	t.setFailure(time.Now(), fmt.Errorf("%w: %w", tracking.ErrLinkDown, why))
 }
@@ -148,8 +149,8 @@ func (t *Tracking) lastAnswered() (sent time.Time, interval time.Duration) {
 	return t.Status().Answered, t.pool.Heartbeat
 }
 
-// Switching reports whether the tracking connection is down only because Pool.Retrack is reopening it with other
-// prefixes. That is not an outage.
+// Switching reports whether Pool.Retrack has recently begun to reopen the tracking connection with other prefixes. A
+// connection that is down meanwhile is not an outage.
 func (t *Tracking) Switching() bool { return int64(localcache.Now()) < t.switchUntil.Load() }
 
 // options returns the options that the connections to primaries and replicas share.
@@ -174,11 +175,15 @@ func (t *Tracking) open(ctx context.Context) error {
 		options.Topology = s.pool.watch.report
 	}
 	switch {
-	case s.Capabilities().RegistersKeys: // the server forgets a connection's keys when it closes, so never resume
+	// Per-key tracking sets no Resumed callback. Redis forgets a connection's keys when it closes, so L1's old entries
+	// would get no invalidations after a reconnect.
+	case s.Capabilities().RegistersKeys:
 		options.Handler = keyHandler{t}
 	case s.pool.readsReplicas():
 		options.Position = s.replicas.onPrimaryPosition
-	case !s.MayFollowReplica(): // resuming polls INFO at the primary, which FollowReplicas is meant to relieve
+	// Resumed lets L1 reuse its entries after a reconnect. It needs INFO polls at the primary, which FollowReplicas is
+	// meant to relieve.
+	case !s.MayFollowReplica():
 		options.Resumed = t.Resumed
 	}
 	tracker, err := tracking.Open(ctx, options)
@@ -214,7 +219,7 @@ func (t *Tracking) close(ctx context.Context) error {
 // reconnects to the primary.
 func (t *Tracking) doubt(evidence error) {
 	if r := t.replicas.followed.Load(); r != nil {
-		t.replicas.requirePrimary() // even if the replica is lost before the next line
+		t.replicas.requirePrimary() // first, so that no replica takes over even if r is lost just now
 		r.yieldToPrimary(evidence)
 	} else if tracker, ok := t.source().(*tracking.Tracker); ok {
 		if status := tracker.Status(); status.Live {

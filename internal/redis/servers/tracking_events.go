@@ -16,7 +16,8 @@ func (*Tracking) DeadlineOption() string { return "RemoteTimeout" }
 // Live implements tracking.Handler.
 func (t *Tracking) Live(asOf time.Time) { t.onLive(asOf, false) }
 
-// Resumed is Live for a server that has changed nothing since the previous connection.
+// Resumed is Live for a server that has changed nothing since the previous tracking connection, so L1 may serve its old
+// entries again.
 func (t *Tracking) Resumed(asOf time.Time) { t.onLive(asOf, true) }
 
 func (t *Tracking) onLive(asOf time.Time, unchanged bool) {
@@ -24,14 +25,14 @@ func (t *Tracking) onLive(asOf time.Time, unchanged bool) {
 		return
 	}
 	t.server.pinned.Live()
-	// A Fence that failed during the handshake prevents resuming, because the pushes that it waited for may still be on
-	// their way.
+	// If a Fence has begun since the watermark asOf, it has failed during the handshake. L1 must then not serve its old
+	// entries again, because the pushes that the Fence waited for may still be on their way.
 	fenceFailedSince := t.server.LastFence() > localcache.At(asOf)
 	t.connected(asOf, unchanged && !fenceFailedSince)
 }
 
-// Subscribed reports that the bus has begun or resumed delivering invalidations. Unlike Live, it does not pin the data
-// connections, because a bus says nothing about the server's role.
+// Subscribed reports that the bus has begun or resumed delivering invalidations. Unlike Live, it does not bind the data
+// connections to the current server process, because a bus says nothing about which server is the primary.
 func (t *Tracking) Subscribed(asOf time.Time, resumed bool) {
 	if !t.pool.IsClosed() {
 		t.connected(asOf, resumed)
@@ -83,8 +84,8 @@ func (t *Tracking) flush(why FlushReason) {
 	t.flushShards(why)
 }
 
-// flushShards drops the entries of the server and of its replica from L1. Unlike flush, it does not count towards
-// Server.Gaps.
+// flushShards drops the entries of the server and of its replica from L1. Unlike flush, it does not add to Server.Gaps,
+// the count of possibly missed invalidations.
 func (t *Tracking) flushShards(why FlushReason) {
 	s := t.server
 	s.placement.recordFlush()
