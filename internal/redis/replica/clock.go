@@ -12,19 +12,20 @@ const (
 	// driftShare allows two monotonic clocks to drift by 1 %. Clocks under correction drift by some hundredths of a
 	// percent.
 	driftShare = 100
-	// syncTTL is the age at which a less precise clockSync replaces the best one. So a result that a stopped clock has
-	// spoiled does not last.
+	// syncTTL is the age at which any new clock comparison replaces Clock.best, even a less precise one. So a
+	// comparison that is wrong, because one of the clocks was stopped, does not stay in use.
 	syncTTL = 2 * time.Second
-	// maxPushTimes limits Clock.pushTimes. It suffices for a writer that receives its own heartbeats a few seconds
-	// late.
+	// maxPushTimes limits how many heartbeats Clock.pushTimes remembers until their writer reports receiving them. At
+	// one heartbeat per Interval, that covers a writer whose pushes arrive a few seconds late.
 	maxPushTimes = 100
 )
 
 // A clockSync relates this node's clock to that of the heartbeat writer: when the writer's clock read remote, this
-// node's clock read local or later. made is when the comparison was made.
+// node's clock read local or later. made is when the comparison was made. The order of these events proves that:
 //
-// The replica pushes a heartbeat to all followers at one moment. The writer had received that push at remote. This node
-// had received a reply before the push, to a command that it sent at local.
+//  1. At local, this node sends a command to the replica, and then gets the reply.
+//  2. The replica pushes a heartbeat to all nodes at one moment.
+//  3. At remote, the writer receives that push.
 type clockSync struct{ local, remote, made localcache.Instant }
 
 // executed returns an instant on this node's clock that is no later than the primary's execution of a heartbeat.
@@ -47,8 +48,9 @@ type Clock struct {
 	own       Heartbeat  // the state of this node's own heartbeats, while it is a writer
 }
 
-// A pushTime records that the replica pushed the heartbeat with this number after a local instant. It says nothing
-// about other heartbeats, because a delayed heartbeat may be executed after its successors.
+// A pushTime records that the replica pushed the replication heartbeat with this number later than the instant after,
+// on this node's clock. It says nothing about other heartbeats, because a delayed heartbeat may be executed after its
+// successors.
 type pushTime struct {
 	number int64
 	after  localcache.Instant
@@ -80,8 +82,8 @@ func (c *Clock) OnHeartbeat(h Heartbeat, primary string, answered, now localcach
 	}
 	if h.term != c.last.term {
 		// Several nodes may write heartbeats: briefly during a takeover, or permanently if they use different
-		// databases. Follow one writer's term, and prefer a writer that has received a heartbeat, which clockSync
-		// needs.
+		// databases. Their clocks differ, so stay with one writer (term) while its heartbeats arrive. Switch early only
+		// from a writer that has received none of its own heartbeats to one that has, as clockSync needs that.
 		if c.last.term != "" && now.Sub(c.lastAt) < LeaseTTL/2 && (c.last.acked > 0 || h.acked == 0) {
 			return false
 		}
@@ -100,7 +102,7 @@ func (c *Clock) OnHeartbeat(h Heartbeat, primary string, answered, now localcach
 		return changed
 	}
 	if executed, n := c.best.executed(h), len(c.received); executed > now {
-		c.best = nil // executed after its own arrival is impossible, so a clock has stopped
+		c.best = nil // no heartbeat is executed after its arrival, so the clock comparison is wrong
 	} else if n == 0 || executed > c.received[n-1].executed {
 		c.received = append(c.received, received{now, executed})
 	}
@@ -163,7 +165,7 @@ func (c *Clock) Confirms(slots *topology.SlotSet) bool {
 	return slots != nil && checksum(slots) == c.last.slots
 }
 
-// silence returns the time since the last heartbeat.
+// silence returns the time since the last accepted replication heartbeat, or since Reset.
 func (c *Clock) silence(now localcache.Instant) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

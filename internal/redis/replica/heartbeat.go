@@ -34,7 +34,7 @@ type Heartbeat struct {
 	history string // the primary's replication ID, which changes with each promotion
 	term    string // a random ID for one node's period as the writer
 	number  int64
-	sent    localcache.Instant // when the heartbeat was sent, or slightly earlier
+	sent    localcache.Instant // when the writer sent the heartbeat, or slightly earlier
 	acked   int64              // the number of the last heartbeat that the writer has received; 0 for none
 	ackedAt localcache.Instant // when the writer received that heartbeat
 	slots   string             // the checksum of the primary's slots, at sent or later; "" outside a cluster
@@ -65,7 +65,8 @@ func ParseHeartbeat(name string) (h Heartbeat, ok bool) {
 // suffix returns the part of a heartbeat's key that follows the replication ID. lua.Heartbeat inserts that ID on the
 // server.
 func (h *Heartbeat) suffix() string {
-	ackedAt := h.ackedAt.Add(time.Microsecond - 1) // round up, and sent down, so that watermarks err on the early side
+	// Round ackedAt up, whereas sent is rounded down. A watermark computed from them is then never too late.
+	ackedAt := h.ackedAt.Add(time.Microsecond - 1)
 	name := fmt.Sprintf("%s:%d:%d:%d:%d", h.term, h.number, micros(h.sent), h.acked, micros(ackedAt))
 	if h.slots != "" {
 		name += ":" + h.slots

@@ -29,7 +29,7 @@ type Positions struct {
 	known   []position // ascending
 }
 
-// A position says that every write acknowledged before asOf is at offset or earlier.
+// A position says that every write that the primary acknowledged before asOf is at this replication offset or earlier.
 type position struct {
 	offset int64
 	asOf   localcache.Instant
@@ -90,15 +90,17 @@ func (c *Client) Do(ctx context.Context, command rueidis.Completed) rueidis.Redi
 	return c.DoMulti(ctx, command)[0]
 }
 
-// DoMulti sends commands after the query for the position.
+// DoMulti sends commands in one pipeline behind ROLE or INFO, which reports the replica's replication offset.
 func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
-	at := c.Delivered.Load() // at least the offset on which the choice of this replica was based
+	// Load the offset before sending. The caller chose this replica because it had reached this offset, or a lower one.
+	at := c.Delivered.Load()
 	before := rueidis.Commands{c.B().Role().Build()}
 	if c.noRole.Load() || c.AvoidsRole() {
 		before[0] = c.B().Info().Section("replication").Build()
 	}
 	if c.Cluster {
-		before = append(before, c.B().Readonly().Build()) // cheaper than tracking which connections have sent it
+		// Send READONLY every time, which is cheaper than tracking which connections have sent it.
+		before = append(before, c.B().Readonly().Build())
 	}
 	results := c.Client.DoMulti(ctx, append(before, commands...)...)
 	answer, err := results[0].ToAny()

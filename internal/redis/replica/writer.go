@@ -26,7 +26,7 @@ const (
 	Interval = 50 * time.Millisecond // between two heartbeats
 	LeaseTTL = 6 * Interval          // after this long without a heartbeat, other nodes take over
 
-	takeoverSpread = 4 * Interval    // the nodes' attempts to become the writer are spread over this time
+	takeoverSpread = 4 * Interval    // spreads the nodes' attempts to become the heartbeat writer
 	standbyTime    = 2 * time.Second // the least pause after a node has failed to be the writer
 	slowRoundTrip  = 4 * Interval    // a slower writer steps down: its delay makes all followers staler
 	maxTagTries    = 20_000          // limits hashTag; enough for a primary that owns one slot in 1,000
@@ -58,7 +58,7 @@ type Writer struct {
 	number    int64
 	hasLease  bool // this node held the writer's lease at the last reply
 	slots     topology.StableSlots
-	skipTags  int                // how many hash tags to skip, because their slots were migrating
+	skipTags  int                // how many hash tags to skip for the heartbeat's key, because their slots moved
 	slowSince localcache.Instant // when the round trips became slow; 0 after a quick heartbeat
 }
 
@@ -75,7 +75,8 @@ func (w *Writer) step(ctx context.Context) time.Duration {
 	switch silence := w.Clock.silence(began); {
 	case !w.Follower.Connected():
 		w.term = ""
-		return Interval // check again soon, or a new connection would look as if it got no heartbeats
+		// Look again soon. After a long wait, a new connection to the replica could seem to get no heartbeats.
+		return Interval
 	case w.term != "":
 	case silence < LeaseTTL:
 		return LeaseTTL - silence + spread(takeoverSpread)
@@ -126,7 +127,7 @@ func (w *Writer) write(ctx context.Context) bool {
 	case errors.Is(err, conn.ErrNoRunID), reply.IsError(err):
 		w.Follower.HeartbeatRefused(ctx, err)
 	case w.Clock.silence(localcache.Now()) < LeaseTTL:
-		return w.hasLease // heartbeats still arrive, so only this node's route to the primary has failed
+		return w.hasLease // heartbeats still arrive, so the primary is up, although this write failed
 	default:
 		w.Follower.PrimaryUnreachable(err)
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// NewCluster returns a source that asks the nodes of a Redis Cluster.
+// NewCluster returns a Source that discovers the primaries by asking the nodes of a Redis Cluster.
 func NewCluster(options Options) Source { return &cluster{Options: options} }
 
 type cluster struct {
@@ -122,8 +122,8 @@ func distinct(first, second []string) []string {
 	})
 }
 
-// NewUnknown returns a source for one address that has not answered yet. Its first reply shows whether the address is a
-// single server or a cluster node.
+// NewUnknown returns a Source of the topology for one address that has not answered yet. The first reply shows whether
+// the address is a single server or a cluster node.
 func NewUnknown(options Options) Source { return &unknown{cluster: cluster{Options: options}} }
 
 type unknown struct {

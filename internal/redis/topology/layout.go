@@ -17,8 +17,9 @@ type Holder struct {
 	Imported SlotSet `json:"imported"` // the slots whose keys are migrating to it
 }
 
-// Moved returns the slots whose keys may have changed servers between two layouts. It leaves out a migration that both
-// layouts show, because a scan of the owner and then the importer covers that.
+// Moved returns the slots whose keys may have changed servers between two layouts, so that a scan in between may have
+// missed them. It leaves out a migration that both layouts show, because a scan of the owner and then the importer
+// covers that.
 func (l *Layout) Moved(later *Layout) *SlotSet {
 	moved := l.Unknown
 	moved.Merge(&later.Unknown)

@@ -15,7 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// Nodes returns the primaries and replicas of a view, each once.
+// Nodes returns the primaries and replicas of a topology, each once.
 func Nodes(view tracking.Topology) (nodes []tracking.Node) {
 	seen := make(map[tracking.Node]bool)
 	for _, r := range view.Slots {
@@ -28,8 +28,8 @@ func Nodes(view tracking.Topology) (nodes []tracking.Node) {
 	return nodes
 }
 
-// sameCluster reports whether a view has one of the known nodes. A cluster has no identity but the random IDs of its
-// nodes.
+// sameCluster reports whether a topology includes one of the known nodes. A cluster has no identity but the random IDs
+// of its nodes.
 func sameCluster(view tracking.Topology, known []tracking.Node) bool {
 	return slices.ContainsFunc(Nodes(view), func(node tracking.Node) bool {
 		return slices.ContainsFunc(known, func(other tracking.Node) bool { return other.ID == node.ID })

@@ -51,7 +51,7 @@ type sentinel struct {
 	client rueidis.Client
 }
 
-// NewSentinel returns a source that asks sentinels, and subscribes to their failover announcements.
+// NewSentinel returns a Source that asks sentinels for the primary, and subscribes to their failover announcements.
 func NewSentinel(options Options) Source {
 	s := &sentinels{Options: options, known: make(map[string]*sentinel)}
 	s.dialer.doubt = options.Changed
@@ -244,7 +244,7 @@ func (s *sentinels) subscribe(one *sentinel) {
 	}
 }
 
-// explain returns the error for a round in which no sentinel has answered.
+// explain returns the error for a Discover that got no usable answer from any sentinel.
 func (s *sentinels) explain(failures []error) error {
 	name, err := s.Redis.Sentinel.MasterSet, errors.Join(failures...)
 	if errors.Is(err, errUnknownMaster) {
@@ -255,7 +255,8 @@ func (s *sentinels) explain(failures []error) error {
 		s.Redis.InitAddress, name, err)
 }
 
-// sentinelOption connects to a sentinel with the same fields as rueidis does.
+// sentinelOption returns the option for a connection to a sentinel. As in rueidis, the credentials, the dialer and the
+// TLS settings come from ClientOption.Sentinel.
 func (s *sentinels) sentinelOption(address string) rueidis.ClientOption {
 	option, own := ServerOption(s.Redis, address), s.Redis.Sentinel
 	option.Username, option.Password, option.ClientName, option.Dialer, option.TLSConfig = own.Username, own.Password, own.ClientName, own.Dialer, own.TLSConfig

@@ -62,12 +62,15 @@ func (g *sentinelGroup) hasPeerAt(address string) bool {
 	return slices.ContainsFunc(slices.Collect(maps.Keys(g.peers)), func(peer tracking.Node) bool { return peer.Address == address })
 }
 
-// update chooses the current primary from one round of trusted answers. There must be at least one answer.
+// update chooses the current primary from the trusted sentinels' answers to one Discover. There must be at least one
+// answer.
 func (g *sentinelGroup) update(views []sentinelView, now time.Time) {
 	if g.updatePeers(views) {
 		views = lists.Filter(views, g.believes)
 	}
-	rank := func(view sentinelView) (n int) { // breaks a tie of epochs, which only separate groups can have
+	// rank breaks a tie of configuration epochs. It prefers a configured sentinel, and then one that names the current
+	// primary.
+	rank := func(view sentinelView) (n int) {
 		if view.configured {
 			n += 2
 		}

@@ -30,7 +30,7 @@ type Options struct {
 	Redis    rueidis.ClientOption
 	Timeout  time.Duration // of one query
 	Replicas bool          // sentinels are asked for the replicas too
-	Changed  func()        // called when a sentinel announces a failover; it must not block
+	Changed  func()        // called when the primary may have changed, with Sentinel; must not block
 
 	// Bus means that the client needs no tracking. RESP3 and the permissions for CLUSTER SLOTS and SENTINEL MASTER are
 	// then optional, as they are for rueidis.
