@@ -4,8 +4,11 @@
 package lua
 
 // Replace is a compare-and-set: it stores ARGV[2] for ARGV[3] milliseconds if the key still holds ARGV[1]. If ARGV[3]
-// is 0, it deletes the key instead. It also deletes the key if ARGV[1] is the lease of a load that began within
-// SourceLag of a deletion: see the lag tombstone in package l2. ARGV[4] is optional, and names a second such tombstone.
+// is 0, it deletes the key instead.
+//
+// It also deletes the key if ARGV[1] is the lease of a load that began within SourceLag of a deletion. That load may
+// have read the old row from a lagging database replica. The key's lag tombstone (see package l2) records the deletion.
+// ARGV[4] is optional, and names a second such tombstone.
 const Replace = `
 if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
 local late = false
@@ -20,7 +23,9 @@ end
 if late or ARGV[3] == '0' then redis.call('DEL', KEYS[1]) else redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3]) end
 return 1`
 
-// ReplaceDue is Replace for a value whose remaining TTL is at most ARGV[4] milliseconds.
+// ReplaceDue stores ARGV[2] for ARGV[3] milliseconds, or deletes the key for 0, if the key still holds ARGV[1] and
+// expires within ARGV[4] milliseconds. A longer TTL shows that a writer has stored the same bytes again. Unlike
+// Replace, it ignores lag tombstones.
 const ReplaceDue = `
 if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
 local left = redis.call('PTTL', KEYS[1])
@@ -35,9 +40,9 @@ if redis.call('GETRANGE', KEYS[1], 0, #ARGV[1] - 1) == ARGV[1] then return 0 end
 return redis.call('PEXPIRE', KEYS[1], ARGV[2])`
 
 // Note adds ARGV[1], which identifies a set of tags, to the key that lists the tag sets of one item (see l2.Note). The
-// entry lasts at least ARGV[2] milliseconds, plus a quarter, so that most writes of the item need not change the list.
-// Each entry carries its expiry in Unix seconds, so that those of past releases are dropped. ARGV[3] is the caller's
-// Unix time; the nodes' clocks may be an hour apart.
+// entry lasts at least ARGV[2] milliseconds. A new entry gets a quarter more, so that most writes of the item need not
+// change the list. Each entry carries its expiry in Unix seconds, so that unused tag sets are dropped. ARGV[3] is the
+// caller's Unix time; the nodes' clocks may be an hour apart.
 const Note = `
 local ends, more, others = ARGV[3] + math.ceil(ARGV[2] / 1000), math.ceil(ARGV[2] / 4000), ''
 local held = redis.call('GET', KEYS[1])
@@ -74,10 +79,10 @@ redis.call('DEL', KEYS[1])
 redis.call('SET', KEYS[1], '')
 return redis.call('DEL', KEYS[1])`
 
-// LogTombstoneTTL records in a cache's TTL log (see package l2) that tombstones with a TTL of ARGV[1] may be written
-// for ten more minutes. It does nothing if the entry has more than five minutes left. The log's own TTL, which starts
-// at ARGV[2] minutes, serves as its clock: an entry "TTL=N" ends when that has fallen to N minutes. Rounding only makes
-// an entry end later.
+// LogTombstoneTTL updates a cache's TTL log, a key that lists the TTLs with which nodes write tombstones (see package
+// l2). It records that the TTL ARGV[1] may be in use for ten more minutes, unless that entry has more than five minutes
+// left. The log key's own TTL, which starts at ARGV[2] minutes, serves as its clock: an entry "TTL=N" ends when the key
+// has N minutes left. Rounding only makes an entry end later.
 const LogTombstoneTTL = `
 local life, left, others = tonumber(ARGV[2]), math.ceil(redis.call('PTTL', KEYS[1]) / 60000), ''
 for ttl, ends in string.gmatch(redis.call('GET', KEYS[1]) or '', '(%d+)=(%d+)') do

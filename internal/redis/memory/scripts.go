@@ -88,7 +88,8 @@ func hasTag(key string) bool {
 	return strings.IndexByte(rest, '}') > 0
 }
 
-// replaceDue emulates [lua.ReplaceDue]: replace, but only if the key's remaining TTL is at most args[3] milliseconds.
+// replaceDue emulates [lua.ReplaceDue], a compare-and-set that also requires the key's remaining TTL to be at most
+// args[3] milliseconds.
 func replaceDue(c *connection, key string, args []string) any {
 	value, ok := c.get(key)
 	left := c.server.left(c.place(key))

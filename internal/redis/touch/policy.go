@@ -13,7 +13,7 @@ const (
 	policyTTL     = 15 * time.Second       // how long a server's Policy is cached
 	refusalTTL    = 10 * time.Minute       // replaces policyTTL after a refused INFO or TOUCH
 	policyRetry   = 500 * time.Millisecond // between queries while a server has never answered
-	fleetQueryGap = 20 * time.Millisecond  // with FollowReplicas: between two INFO queries of the whole fleet
+	fleetQueryGap = 20 * time.Millisecond  // with FollowReplicas: the mean gap between INFOs from any nodes
 	assumedNodes  = 10                     // the assumed size of the fleet if the server refuses INFO
 )
 

@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	fleetInterval = 125 * time.Millisecond // between two rounds in the whole fleet; the LRU clock ticks every second
-	maxInterval   = time.Minute            // the longest time between two rounds of one node
-	maxKeys       = 512                    // per round; if more keys are read, each is reported less often
-	maxBytes      = 64 << 10               // of the keys in one round
-	maxGap        = 256                    // the most rounds between two reports of a key
+	fleetInterval = 125 * time.Millisecond // the mean gap between TOUCH rounds, over all nodes; LRU ticks in seconds
+	maxInterval   = time.Minute            // limits the mean time between two TOUCH rounds of one node
+	maxKeys       = 512                    // per round of TOUCH; with more keys, each is sent less often
+	maxBytes      = 64 << 10               // the most bytes of keys in one round of TOUCH
+	maxGap        = 256                    // the most rounds of TOUCH before a hit queues its key again
 )
 
 // A Reporter collects the keys of L1 hits, and sends them to Redis with TOUCH in periodic rounds. The nodes share the
@@ -32,13 +32,13 @@ const (
 // An entry of L1 stores the round in which Redis last saw its key. The first hit some rounds later queues the key. So a
 // hit costs one comparison, and the hottest keys are queued first.
 type Reporter struct {
-	due atomic.Uint32 // a hit queues its key if Redis last saw the key before this round
+	due atomic.Uint32 // a hit queues its key for TOUCH if Redis last saw the key before this round number
 	_   [60]byte      // padding: every hit reads due, so it gets its own cache line
 
-	round atomic.Uint32 // written under the lock
+	round atomic.Uint32 // the number of the current round of TOUCH; written under mu
 
 	mu    sync.Mutex
-	gap   uint32 // rounds between two reports of a key
+	gap   uint32 // how many rounds must pass before a key is sent with TOUCH again
 	keys  []string
 	bytes int
 
@@ -47,25 +47,28 @@ type Reporter struct {
 	touched, commands, refused atomic.Uint64
 }
 
-// NewReporter returns a Reporter that wants no hits until Run is called.
+// NewReporter returns a Reporter. It queues no key for TOUCH until Run is called.
 func NewReporter() *Reporter {
 	r := &Reporter{gap: 1}
 	r.round.Store(maxGap) // keeps due above 0, because a due of 0 turns queuing off
 	return r
 }
 
-// Wants reports whether a hit should call Queue. lastTouch is the round that the entry stores.
+// Wants reports whether an L1 hit should queue its key for TOUCH. lastTouch, a field of the L1 entry, is the number of
+// the Reporter's sending round in which Redis last saw the key.
 func (r *Reporter) Wants(lastTouch *uint32) bool { return atomic.LoadUint32(lastTouch) < r.due.Load() }
 
-// Round returns the round to store in an entry that was just read from Redis.
+// Round returns the number of the current round, a counter that grows with each periodic batch of TOUCH. An L1 entry
+// that was just read from Redis stores it, so that its hits cause no TOUCH until a later round.
 func (r *Reporter) Round() uint32 { return r.round.Load() }
 
-// Queue adds the key prefix+key to the next TOUCH, and records the current round in lastTouch.
+// Queue adds the key prefix+key to the next TOUCH. It stores the current round's number in lastTouch, so that the
+// entry's next hits do not queue the key again.
 func (r *Reporter) Queue(prefix, key string, lastTouch *uint32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.Wants(lastTouch) {
-		return // another reader has queued the key, or the round is full
+		return // another reader has queued the key, or the queue is full
 	}
 	atomic.StoreUint32(lastTouch, r.round.Load())
 	if size := len(prefix) + len(key); size <= maxBytes {
@@ -78,7 +81,8 @@ func (r *Reporter) Queue(prefix, key string, lastTouch *uint32) {
 
 func (r *Reporter) full() bool { return len(r.keys) == maxKeys || r.bytes >= maxBytes }
 
-// nextRound returns the queued keys and starts a round.
+// nextRound returns the keys that are queued for TOUCH, and starts to collect the next ones. If the queue was full,
+// each key must then wait more rounds until it is queued again. If it was nearly empty, fewer.
 func (r *Reporter) nextRound() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -93,7 +97,7 @@ func (r *Reporter) nextRound() []string {
 	return keys
 }
 
-// suspend queues nothing until the next round.
+// suspend drops the keys that are queued for TOUCH, and queues no more until nextRound is called.
 func (r *Reporter) suspend() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
