@@ -39,8 +39,8 @@ type Sweep struct {
 	ID      int64
 	Prefix  string // the prefix of the keys to delete
 	Pattern string // a regular expression that the keys must also match; empty for all keys
-	// Scopes are the claimed prefixes. Keys outside them are not deleted. If Scopes is empty, the job affects only
-	// Tagged caches.
+	// Scopes are the prefixes that clients have registered as cached (see Claim). Keys outside them are not deleted. If
+	// Scopes is empty, the job only invalidates the caches with tags that overlap Prefix.
 	Scopes []string
 	Cursor string // where the scan continues; empty at the start
 	First  bool   // no step has been saved, or another relay made the last one
@@ -52,7 +52,7 @@ type Client interface {
 	// Join adds a relay to the client's Health and Stats.
 	Join() *Member
 
-	// Claims returns the claims of the client's current caches, sorted.
+	// Claims returns the prefixes that the client currently caches, as sorted Claims.
 	Claims() []Claim
 
 	// Step scans and deletes at least one batch of keys, and continues until the deadline. It updates the cursor, which
@@ -64,7 +64,8 @@ type Client interface {
 // goroutine that calls the outbox's Wait. The other methods may run concurrently with them, once Register has
 // succeeded.
 type Store interface {
-	// Register replaces the relay's claims in the database. It must be repeated every [Renewal].
+	// Register replaces the list of prefixes that the database routes to this relay. It must be repeated every
+	// [Renewal].
 	Register(ctx context.Context, claims []Claim) error
 
 	// Take is Outbox.Take for the claimed keys. deliver gets the keys that this relay has claimed (own) separately from
@@ -91,11 +92,11 @@ type Housekeeper interface {
 	Housekeep(ctx context.Context) (more bool, err error)
 }
 
-// Renewal is how often a relay registers its claims again.
+// Renewal is how often a relay tells the database again which prefixes its client caches: see Store.Register.
 const Renewal = time.Minute
 
-// ErrOldSchema is the error of Store.Register if the database's schema does not support claims. The relay then falls
-// back to the public interface source.Outbox.
+// ErrOldSchema is the error of Store.Register if the database's schema cannot record which prefixes a relay serves. The
+// relay then falls back to the public interface source.Outbox.
 var ErrOldSchema = errors.New("the schema is that of an earlier release, and relays may delete any key: run postgres.Install")
 
 // A Batch is the result of one Take.

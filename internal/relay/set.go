@@ -18,7 +18,7 @@ type Set struct {
 
 // A Member is one relay of a Set.
 type Member struct {
-	CachesChanged background.Signal // signaled when the client opens a cache, whose prefix the relay must claim
+	CachesChanged background.Signal // signaled when the client opens a cache, so the relay registers its prefix
 
 	set    *Set
 	status Status
@@ -44,7 +44,7 @@ func (s *Set) Join() *Member {
 	return m
 }
 
-// CachesChanged wakes the relays, so that they register their claims.
+// CachesChanged wakes the relays, so that they register the client's current cache prefixes in their databases.
 func (s *Set) CachesChanged() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -52,23 +52,23 @@ func (b *Batch) find(key any) value {
 	return first.forLoad(b.Many)
 }
 
-// Outdated reports whether the batch must be regrouped, because loaders now look up keys that grouping did not cover.
+// Outdated reports whether the readers must be regrouped: loaders now look up a context key not compared or not copied.
 func (b *Batch) Outdated(grouped KeySet) bool {
 	return b.Readers[0].Expected()&^grouped != 0 || slices.ContainsFunc(b.Readers, (*Request).lacksCopy)
 }
 
-// Untried reports whether a reader's context cannot list its values, and no load has shown yet which of them to copy.
+// Untried reports whether a reader has a custom context, and no load has shown yet which of its values to copy.
 func (b *Batch) Untried() bool {
 	return !b.Readers[0].keys.loaded.Load() && slices.ContainsFunc(b.Readers, (*Request).hidesValues)
 }
 
-// ForBatch restricts the request's maps and slices to loads within its call. Call it before any other method.
+// ForBatch marks a LoadMany refresh: only loads within the call get the context's maps and slices. Call it first.
 func (r *Request) ForBatch() { r.forBatch = true }
 
 // Expected returns the context keys that the next load will probably look up.
 func (r *Request) Expected() KeySet { return r.keys.expected() }
 
-// Lasts reports whether a background load can use the request's values under these keys after the call has returned.
+// Lasts reports whether the request's values under these context keys stay usable for a load after the call returns.
 func (r *Request) Lasts(keys KeySet) bool {
 	for _, key := range r.keys.in(keys) {
 		if r.peek(key).kind > plain {
@@ -100,7 +100,7 @@ type Group uint64
 
 var groupSeed = maphash.MakeSeed()
 
-// Group hashes the values under some keys. It reports false if one of them cannot be compared.
+// Group hashes the request's values under some context keys. It reports false if a value cannot be compared.
 func (r *Request) Group(keys KeySet) (_ Group, ok bool) {
 	var hash maphash.Hash
 	hash.SetSeed(groupSeed)

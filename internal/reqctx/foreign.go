@@ -19,8 +19,8 @@ const (
 // maxRetries limits the retries of a loader that always fails with a context's error.
 const maxRetries = 2
 
-// Retries reports whether a reader that has already retried before times loads again. A nested read leaves an ofUnknown
-// error to the outermost read, because the retries of all levels would multiply.
+// Retries reports whether a reader loads again after this error, given its earlier retries. A read inside a loader
+// leaves an ofUnknown error to the outermost read, because the retries of all levels would multiply.
 func (f Foreign) Retries(before int, isNested bool) bool {
 	return f == ofStarter || f == ofUnknown && before < maxRetries && !isNested
 }
@@ -55,7 +55,7 @@ func (r *Request) endedWith(err error) bool {
 	return r.GaveUp()
 }
 
-// Returned records whether ctx, the argument of Watch, had ended when the loader returned or was abandoned.
+// Returned records whether the loader's ctx had ended when it returned or was abandoned. No error is then Foreign.
 func (l *Load) Returned(ctx context.Context) {
 	deadline, _ := ctx.Deadline()
 	l.outlasted.Store(ctx.Err() != nil || !time.Now().Before(deadline))

@@ -27,7 +27,7 @@ var baggageMembers = reflect.TypeFor[baggage.Baggage]().Field(0).Type
 
 type baggageText string
 
-// forLoad marks a map or a slice as a container if the load is a refresh batch. Other loads treat it as plain.
+// forLoad marks a map or a slice as usable only during its request's call, if the load is a refresh with LoadMany.
 func (v value) forLoad(isBatch bool) value {
 	if isBatch && v.kind == plain && v.identity() == nil {
 		v.kind = container

@@ -9,12 +9,12 @@ import (
 
 // Keys records which context keys the loaders of one cache look up. The zero value is ready.
 type Keys struct {
-	read   keyList       // the keys that loaders have looked up
+	read   keyList       // the context keys that loaders have looked up
 	last   atomic.Uint64 // a KeySet: the lookups of the last successful load and of later discarded ones
 	scoped atomic.Bool   // every load ends with its caller, as with RequestScoped
-	loaded atomic.Bool   // a loader has returned, so the list in read is probably complete
+	loaded atomic.Bool   // a loader has returned, so read probably lists every context key that it needs
 
-	missed func(key any) // nil unless the cache is detached
+	missed func(key any) // the argument of Detach; nil without Config.DetachedRefresh
 }
 
 // Detach hides all request values from the cache's background loads. Call it before the first read. missed is called
@@ -27,7 +27,7 @@ func (k *Keys) Detached() bool { return k.missed != nil }
 // ScopeToCalls makes every load end with the call that started it.
 func (k *Keys) ScopeToCalls() { k.scoped.Store(true) }
 
-// Learned returns a channel that is closed when a loader next looks up a new key.
+// Learned returns a channel that is closed when a loader next looks up a new context key.
 func (k *Keys) Learned() <-chan struct{} {
 	l := &k.read
 	l.adding.Lock()
@@ -38,10 +38,10 @@ func (k *Keys) Learned() <-chan struct{} {
 	return l.grown
 }
 
-// Any reports whether a loader has looked up a key.
+// Any reports whether a loader has looked up any context key.
 func (k *Keys) Any() bool { return len(k.read.all()) > 0 }
 
-// A KeySet is a subset of Keys.read, with a bit for each position. The last bit stands for all further positions.
+// A KeySet is a set of context keys, with one bit per position in Keys.read. Bit 63 also stands for all later ones.
 type KeySet uint64
 
 func keyAt(position int) KeySet { return 1 << min(position, 63) }

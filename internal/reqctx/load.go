@@ -13,13 +13,13 @@ import (
 
 // An Origin supplies the context values of a load: a *Request, a *Batch, or NoReader.
 type Origin interface {
-	// Spoiled reports whether the values may be wrong, so that the load's result must be discarded.
+	// Spoiled reports whether the context values may be wrong, so that the load's result must be discarded.
 	Spoiled() bool
 
 	// readerless reports whether the load gets no value of any user's request.
 	readerless() bool
 
-	// peek looks up a value without side effects. take also records the lookup in the enclosing loads.
+	// peek looks up a context value without side effects. take also tells the loads whose loaders made this read.
 	peek(key any) value
 	take(key any) value
 }
@@ -33,10 +33,10 @@ type Load struct {
 	cancel   context.CancelCauseFunc
 	unlink   func() bool
 	deadline time.Time // the caller's deadline, if the load is expected to end with its caller
-	detached bool      // the loader gets no request's values: see Keys.Detach
+	detached bool      // a background load under Config.DetachedRefresh, which gets no request's values
 
 	started   atomic.Bool
-	read      atomic.Uint64 // the KeySet of the loader's lookups
+	read      atomic.Uint64 // a KeySet: the context keys that the loader has looked up
 	outlasted atomic.Bool   // the loader's own context had ended when it returned
 	spoiled   atomic.Bool
 	cancelled atomic.Bool
@@ -68,7 +68,7 @@ func (k *Keys) NewLoad(worker context.Context, origin Origin) (context.Context, 
 	return ctx, l
 }
 
-// Cause returns a context with only the ID of the request's span, as the trace parent of a detached load.
+// Cause returns a context with only the ID of the request's span, as the trace parent of a DetachedRefresh load.
 func (r *Request) Cause() context.Context { return withSpanOf(context.Background(), r) }
 
 func withSpanOf(ctx, other context.Context) context.Context {
@@ -125,7 +125,7 @@ func (l *Load) Start() bool {
 	return true
 }
 
-// scopeToCall makes this load and the enclosing loads end with their caller, and all later loads of their caches.
+// scopeToCall makes this load end with its caller, like the loads that it is nested in and their caches' later loads.
 func (l *Load) scopeToCall() bool {
 	l.keys.ScopeToCalls()
 	l.exclusive.Store(true)
@@ -163,14 +163,14 @@ func (l *Load) abort() {
 	l.cancel(context.Canceled)
 }
 
-// spoil discards the load's result, and predicts that later loads look up the same keys.
+// spoil discards the load's result, and adds its context keys to those that later loads are expected to look up.
 func (l *Load) spoil() {
 	l.spoiled.Store(true)
 	l.keys.last.Or(l.read.Load())
 }
 
-// Succeeded makes the loader's lookups the prediction for later loads. A failed load predicts nothing, because it may
-// have stopped early, or logged its error with values that other loads ignore.
+// Succeeded records the loader's context keys as those that later loads are expected to look up. A failed load records
+// none, because it may have stopped early, or logged its error with values that other loads ignore.
 func (l *Load) Succeeded() { l.keys.last.Store(l.read.Load()) }
 
 // Value implements context.Context.
@@ -187,7 +187,7 @@ func (l *Load) Value(key any) any {
 	return l.take(key).data
 }
 
-// hides reports whether a detached load gets nil for a key. Only a nested load's lookup then discards the result.
+// hides reports whether DetachedRefresh hides a context value. The loader gets nil; a nested load is also discarded.
 func (l *Load) hides(key any) bool { return l.detached && l.origin.peek(key).kind.isMissing() }
 
 func (l *Load) learn(key any) { l.read.Or(uint64(keyAt(l.keys.read.add(key)))) }
@@ -205,7 +205,7 @@ func (l *Load) take(key any) value {
 		v = value{kind: unavailable}
 	}
 	if v.kind.isMissing() {
-		l.spoil() // do not cancel, so that this one load reveals all keys that the loader needs
+		l.spoil() // the loader gets a wrong nil; let it run on, to learn all the context keys that it needs
 	}
 	if v.kind == withheld && l.detached {
 		l.keys.missed(key)
@@ -229,8 +229,8 @@ func (l *Load) Usable() bool {
 	return true
 }
 
-// Owner returns the outermost request whose transaction the loader has used, or nil. A failure may then concern only
-// that request, whose transaction may be aborted or rolled back.
+// Owner returns the outermost request if the loader has looked up its transaction or connection, or else nil. A failure
+// may then concern only that request, whose transaction may be aborted or rolled back.
 func (l *Load) Owner() *Request {
 	if request, ok := l.origin.(*Request); ok && l.connected.Load() {
 		return request.Outermost()
@@ -261,7 +261,7 @@ func (l *Load) hasEnded() bool {
 // avoids a data race if the loader obeys its context. A slower loader only reads, and its result is discarded.
 const pooledGrace = 100 * time.Millisecond
 
-// stop aborts the loads that still run, and waits for them.
+// stop cancels running loads, discards their results, and waits: pooledGrace, or without limit for an exclusive load.
 func stop(loads []*Load) {
 	var running []*Load
 	for _, l := range loads {

@@ -18,11 +18,11 @@ type Readers struct {
 	Keys *Keys
 
 	mu      sync.Mutex
-	carried map[any]kind // withheld, for each key under which a reader had a value
-	loggers keyList      // the keys in carried whose value was a logger
+	carried map[any]kind // the context keys under which a reader had a value; each maps to withheld
+	loggers keyList      // the context keys in carried whose value was a logger
 }
 
-// Coverage says which keys Observe has checked in a reader's context: the first n of Keys.read, or everyKey.
+// Coverage says which context keys Observe has checked for a reader: the first n of Keys.read, or everyKey.
 type Coverage int
 
 const everyKey Coverage = math.MaxInt
@@ -49,7 +49,7 @@ func (r *Readers) Observe(ctx context.Context) Coverage {
 	return coverage
 }
 
-// note reports false if the value is unknown, or there is no room for its key.
+// note records a reader's context key if it has a value. It reports false if that is unknown, or carried is full.
 func (r *Readers) note(key any, of kind) bool {
 	if of.withoutReader() != withheld {
 		return of == incidental
@@ -69,7 +69,7 @@ func (r *Readers) note(key any, of kind) bool {
 // which a sampled reader had a value, or may have had one.
 type NoReader struct {
 	Readers  *Readers
-	Observed Coverage // the keys that were checked for the readers of the load's items
+	Observed Coverage // the context keys that Observe has checked for the readers of the load's items
 }
 
 // Spoiled implements Origin.
@@ -89,7 +89,7 @@ func (n NoReader) peek(key any) value {
 	return value{kind: n.Readers.carried[key]}
 }
 
-// Lacks reports whether a load would probably be discarded. carried lists the keys that make that permanent.
+// Lacks reports whether a load would probably miss a context value. carried lists the needed keys that readers had.
 func (n NoReader) Lacks() (lacks bool, carried []any) {
 	keys := n.Readers.Keys
 	switch {
@@ -98,8 +98,8 @@ func (n NoReader) Lacks() (lacks bool, carried []any) {
 	case keys.scoped.Load():
 		return true, nil
 	}
-	// A loader that gets nil for its logger could crash the process. So a reader's load must first reveal the lookups,
-	// and a key that has once been looked up for a logger always counts.
+	// A loader that gets nil for its logger could crash the process. So if readers may have loggers, wait until a
+	// reader's load shows which context keys the loader needs. A logger's key, once looked up, always counts as needed.
 	loggers := n.Readers.loggers.all()
 	lacks = !keys.loaded.Load() && (len(loggers) > 0 || n.Observed != everyKey)
 	for i, key := range keys.read.all() {

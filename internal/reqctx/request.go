@@ -20,9 +20,9 @@ type Request struct {
 
 	mu      sync.Mutex
 	copies  []entry
-	covered int             // how many keys of Keys.read were copied from rest at Leave
-	rest    context.Context // the layers that could not be copied; nil if there are none, or if lost is set
-	lost    bool            // the caller has returned, so rest must not be used
+	covered int             // how many of the context keys in Keys.read Leave has copied from rest
+	rest    context.Context // the caller's context layers that cannot list their values; nil if none, or if lost
+	lost    bool            // the caller has returned, so the uncopied values of its context are gone
 	leaving bool            // the caller is returning, and waits for no new load
 	left    bool
 	holders []*Load // the loads that must end before the caller leaves
@@ -89,7 +89,7 @@ func (r *Request) Value(key any) any {
 	return nil
 }
 
-// find returns the value of a context key, or else the enclosing load to ask for it.
+// find returns the value of a context key. For a read inside a loader, it may return the outer load to ask instead.
 func (r *Request) find(key any) (value, *Load) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -111,7 +111,7 @@ func (r *Request) find(key any) (value, *Load) {
 	}
 }
 
-// fromRest looks up a key in another library's context. If that wraps a detached load, nil may mean a hidden value.
+// fromRest looks up a key in another library's context. There, nil may mean a value that DetachedRefresh hides.
 func (r *Request) fromRest(key any) value {
 	data := r.rest.Value(key)
 	if data == nil && r.outer != nil && r.outer.hides(key) {
@@ -136,7 +136,7 @@ func (r *Request) take(key any) value {
 	if outer != nil {
 		v = outer.take(key)
 	} else if isHidden {
-		r.outer.take(key) // so that the enclosing load is discarded too
+		r.outer.take(key) // the outer load hides this value, so its result must be discarded too
 	}
 	return v.forLoad(r.forBatch)
 }
@@ -189,10 +189,10 @@ func (r *Request) Scoped() bool {
 	return r.keys.scoped.Load() || r.forBatch && r.mayUse(func(k kind) bool { return k == container })
 }
 
-// needsCaller reports whether a load that begins after the call would probably lack a value.
+// needsCaller reports whether a load that begins after the call has returned would probably lack a context value.
 func (r *Request) needsCaller() bool { return r.Scoped() || r.UsesConnection() || r.lacksCopy() }
 
-// takeWithheld reports whether a load would probably need a value that Detach hides. If so, it spoils the outer loads.
+// takeWithheld reports whether a load probably needs a context value hidden from an outer load, and discards that one.
 func (r *Request) takeWithheld() bool {
 	for _, key := range r.keys.in(r.keys.expected()) {
 		if r.peek(key).kind == withheld {
@@ -210,7 +210,7 @@ func (r *Request) hidesValues() bool {
 	return r.lost || r.rest != nil && !isLoad
 }
 
-// lacksCopy reports whether a loader has looked up a new key since the caller returned, so its value was not copied.
+// lacksCopy reports whether a custom context's value was not copied, as loaders learned its key after the call ended.
 func (r *Request) lacksCopy() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -225,7 +225,7 @@ func (r *Request) UsesConnection() bool {
 // HoldsConnection reports whether the request's loads may use its own transaction or connection.
 func (r *Request) HoldsConnection() bool { return r.mayUse(kind.isConnection) }
 
-// mayUse reports whether loaders look up a value whose kind matches is. Before the first load, all values count.
+// mayUse reports whether is accepts the kind of a context value that loaders look up; before the first load, of any.
 func (r *Request) mayUse(is func(kind) bool) bool {
 	wasUsed := slices.ContainsFunc(r.keys.read.all(), func(key any) bool { return is(r.peek(key).kind) })
 	return wasUsed || !r.keys.loaded.Load() && r.anyOutward(func(caller *Request) bool {
@@ -257,7 +257,7 @@ func (r *Request) Busy() bool {
 	return slices.ContainsFunc(r.holders, func(l *Load) bool { return !l.hasEnded() })
 }
 
-// Reclaim returns the request's connection to its caller. It waits for running loads, and later loads are discarded.
+// Reclaim lets the caller use its database connection again. It awaits the loads that hold it, and discards later ones.
 func (r *Request) Reclaim() {
 	r.mu.Lock()
 	r.leaving = true

@@ -28,7 +28,7 @@ type entry struct {
 	text  string // a clone of the string in value; get swaps it in at the first use
 }
 
-// copyAll copies the values that walk visits. Most are strings that no loader looks up, so all share one allocation.
+// copyAll copies the values of standard contexts, and returns the first other layer. All strings share one allocation.
 func copyAll(ctx context.Context) (entries []entry, rest context.Context) {
 	count, size := 0, 0
 	walk(ctx, func(_, data any) {

@@ -14,7 +14,7 @@ type Write struct {
 	uncommitted atomic.Bool
 }
 
-// NewWrite returns a context that learns what the callback looks up. Call End when the callback has returned.
+// NewWrite returns a context that notices if Store or Remove looks up a database connection. Call End afterwards.
 func (k *Keys) NewWrite(ctx context.Context) *Write { return &Write{Context: ctx, keys: k} }
 
 // Value implements context.Context.
