@@ -62,7 +62,7 @@ type peer struct {
 }
 
 // askLocked records that a member is being sent an acknowledgement request, and schedules the retry. It does nothing if
-// a request is already outstanding.
+// a request is already outstanding, or if the member is of an early release that sends no acknowledgements.
 func (t *Transport) askLocked(p *peer, now time.Time) {
 	if !p.aware || !p.askAt.IsZero() {
 		return
@@ -83,7 +83,8 @@ func (t *Transport) answeredLocked(took time.Duration) {
 	t.lag = max(min(took, maxDelay/2), t.lag-t.lag/8)
 }
 
-// askSoonLocked schedules an immediate acknowledgement request to a member, unless a request is outstanding.
+// askSoonLocked schedules an immediate acknowledgement request to a member, unless a request is outstanding or the
+// member's release sends no acknowledgements.
 func (t *Transport) askSoonLocked(p *peer, now time.Time) {
 	if p.aware && p.askAt.IsZero() {
 		p.asks, p.due, p.asked, p.askAt = 0, t.number, now, now
@@ -99,8 +100,8 @@ func earliest(a, b time.Time) time.Time {
 	return a
 }
 
-// askingLocked returns a digest of this node's own sequence numbers that requests an acknowledgement, over TCP if
-// stream is set.
+// askingLocked returns a message (a digest) that states this node's own sequence numbers and requests an
+// acknowledgement. With stream set, it asks for the acknowledgement over TCP.
 func (t *Transport) askingLocked(stream bool) []byte {
 	own := t.ownStateLocked()
 	own.asks, own.stream = true, stream
@@ -134,7 +135,8 @@ func (t *Transport) remindLocked(now time.Time) (packets []packet, next time.Tim
 }
 
 // remindOneLocked returns the next acknowledgement request for a member that has not answered. After packetAsks
-// attempts by UDP, it adds a request over TCP.
+// attempts by UDP, it adds a request over TCP, unless too many TCP sends are running or a new member may not know this
+// node yet.
 func (t *Transport) remindOneLocked(p *peer, now time.Time) []packet {
 	to := []*memberlist.Node{p.node}
 	packets := []packet{{targets: to, message: t.askingLocked(false)}}
@@ -154,7 +156,7 @@ func (t *Transport) remindOneLocked(p *peer, now time.Time) []packet {
 	}
 	select {
 	case slot <- struct{}{}:
-	default: // no TCP slot is free, so this attempt does not count against the member
+	default: // too many TCP sends are running, so this attempt does not count towards marking the member unreachable
 		return packets
 	}
 	p.asks++
@@ -283,7 +285,7 @@ func (t *Transport) carry(p *peer) {
 		err := t.members.SendReliable(node, message)
 		t.mu.Lock()
 		if err != nil {
-			t.askSoonLocked(p, time.Now()) // the member's acknowledgement restarts the sending
+			t.askSoonLocked(p, time.Now()) // probe the member; its acknowledgement restarts these TCP sends
 			break
 		}
 		p.given = max(p.given, last)
@@ -292,8 +294,8 @@ func (t *Transport) carry(p *peer) {
 }
 
 // sinceLocked returns a message with this node's frames after number, and the last sequence number that the message
-// covers. If the first of those frames has been evicted, it returns a digest that tells the member to skip the evicted
-// frames.
+// covers. If the first of those frames has been evicted, it instead returns a digest (a message with this node's oldest
+// retained number), so that the member skips the evicted frames.
 func (t *Transport) sinceLocked(number uint64) (message []byte, last uint64) {
 	if oldest := t.sent.oldest(); oldest > number+1 {
 		return t.ownDigestLocked(), oldest - 1
@@ -310,7 +312,7 @@ func (t *Transport) streamAll(targets []*memberlist.Node, message []byte, timeou
 	sent := make(chan struct{}, len(targets))
 	for _, target := range targets {
 		t.running.Go(func() {
-			_ = t.members.SendReliable(target, message) // a member that misses this detects the exit as a failure
+			_ = t.members.SendReliable(target, message) // a member that misses this node's goodbye assumes a crash
 			sent <- struct{}{}
 		})
 	}

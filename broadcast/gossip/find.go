@@ -24,7 +24,7 @@ const (
 	lookInterval    = time.Second      // between searches for members, which never stop
 	resolveInterval = 5 * time.Second  // between DNS lookups of the seeds, while enough members are reachable
 	resolveTimeout  = 2 * time.Second  // for the concurrent DNS lookups of all seeds
-	revisitInterval = 30 * time.Second // the wait before retrying an address that answered but is no member's
+	revisitInterval = 30 * time.Second // between joins through a seed that is no member, such as a load balancer
 	maxVisits       = 8                // the most concurrent join attempts
 )
 
@@ -141,7 +141,7 @@ func (t *Transport) resolved(r resolution) {
 			continue
 		}
 		delete(t.places, at)
-		for _, l := range t.lost { // DNS has dropped the address, so a vanished member there is gone for good
+		for _, l := range t.lost { // DNS has dropped the address, so a member that vanished there counts as exited
 			l.gone = l.gone || l.address == at.String()
 		}
 	}
@@ -366,6 +366,7 @@ func (t *Transport) visitLost(l *loss) {
 	if t.ctx.Err() != nil {
 		return
 	}
-	l.gone = err == nil && !back || errors.Is(err, syscall.ECONNREFUSED) // another node has the address, or none
+	// The member's process is gone if another node answers at its address, or if nothing listens there.
+	l.gone = err == nil && !back || errors.Is(err, syscall.ECONNREFUSED)
 	t.lookAroundLocked(time.Now())
 }

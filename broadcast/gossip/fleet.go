@@ -85,8 +85,9 @@ func (d *delegate) NodeMeta(limit int) []byte {
 // to reach the previous owner of the node's IP address.
 const strictFor = time.Second
 
-// showStrictness updates flagStrict in this node's metadata. A node that has never seen another member clears the flag
-// after strictFor. It then joins whichever fleet it finds at its seeds.
+// showStrictness updates flagStrict in this node's metadata. With that flag, a node that is alone merges only with
+// nodes whose seeds match its own. A node that has never seen another member clears the flag after strictFor. It then
+// joins whichever fleet it finds at its seeds.
 func (t *Transport) showStrictness() {
 	now := time.Now()
 	t.mu.Lock()
@@ -158,7 +159,7 @@ func (t *Transport) kin(nodes []*memberlist.Node) bool {
 type group struct {
 	count     int
 	released  bool            // a member is of an early release, and publishes no seeds
-	strict    bool            // a member has flagStrict set
+	strict    bool            // a member requires matching seeds for a merge (flagStrict)
 	places    map[uint32]bool // the hashes of the members' seeds
 	addresses map[uint32]bool // the hashes of the members' own addresses
 }
@@ -174,7 +175,7 @@ func (g *group) add(address string, m meta) {
 }
 
 // open reports whether the group may merge with any fleet. That holds if it has no seeds, has a member of an early
-// release, or is a single new node without flagStrict.
+// release, or is a single new node that does not require matching seeds (flagStrict).
 func (g *group) open() bool {
 	return g.released || len(g.places) == 0 || g.count == 1 && !g.strict
 }

@@ -13,8 +13,8 @@ type Health struct {
 	// Err is nil while the transport works. Otherwise it says why the node cannot send and may miss messages, and names
 	// the remedy.
 	Err error
-	// Members is the number of reachable members, including this node. Expected also counts the missing ones: see
-	// Options.MinMembers.
+	// Members is the number of reachable members, including this node. Expected also counts the missing ones, or is
+	// Options.MinMembers if that is set.
 	Members, Expected int
 	// Seeds has the error of each seed at which no member is found. That may be harmless, as for a seed that has not
 	// started yet.
@@ -101,8 +101,9 @@ func (t *Transport) missingLocked() []string {
 	return missing
 }
 
-// doubtLocked returns an error if too few members are reachable for this node to send. A node that reaches half of the
-// members or fewer may be in the minority of a partition, while the other members continue without it.
+// doubtLocked returns an error if too few members are reachable for this node to send. The node needs
+// Options.MinMembers, or by default a majority of the expected members. With fewer, it may be in the minority of a
+// partition, while the other members continue without it.
 func (t *Transport) doubtLocked() error {
 	present, expected := t.countLocked()
 	enough := 2*present > expected

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	returnsWithin = 3 * time.Second  // a member that returns this soon causes no gap; its frames are resent
-	noticesWithin = 30 * time.Second // by this time a partitioned member has noticed, and stopped sending
-	expectedFor   = time.Minute      // how long a vanished member stays expected, unless it is also a seed
+	returnsWithin = 3 * time.Second  // a vanished member that returns this soon causes no gap; its frames are resent
+	noticesWithin = 30 * time.Second // the time that a cut-off member may need to notice that, and stop sending
+	expectedFor   = time.Minute      // how long a vanished member counts towards the fleet's expected size
 	goneFor       = time.Hour        // how long a vanished member is retried if its process is known to be gone
 	maxLost       = 256              // the most vanished members that are remembered and retried
 )

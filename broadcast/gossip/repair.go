@@ -16,10 +16,10 @@ const (
 	// members detect lost frames from those numbers.
 	digestInterval = 200 * time.Millisecond
 	digestPeers    = 16                     // the interval grows by digestInterval per this many members
-	idleDigests    = 10                     // after this many idle intervals, a digest lists all senders
-	digestFanout   = 3                      // how many random members get each digest
+	idleDigests    = 10                     // after this many intervals without a digest, idle senders are listed too
+	digestFanout   = 3                      // how many random members get each digest of sequence numbers
 	tailDelay      = 50 * time.Millisecond  // the idle time after which all members get the last frame's number
-	maxTailDelay   = 500 * time.Millisecond // the longest delay of that announcement while frames keep coming
+	maxTailDelay   = 500 * time.Millisecond // the limit for tailDelay's announcement while frames keep coming
 	streamAttempts = 4                      // UDP requests for a missing frame before TCP is used
 	// repairAttempts is the fewest requests before a missing frame is given up. repairTimeout alone is not enough,
 	// because a paused process would reach it without having asked.
@@ -197,7 +197,8 @@ func (t *Transport) someLocked() (targets []*memberlist.Node) {
 }
 
 // digestsLocked returns digests for a few random members, split to fit in UDP packets. The digests list the highest
-// sequence number of each recently active sender, or of all known senders if full is set.
+// sequence number of each recently active sender, or also of the idle senders if full is set. It omits a former member
+// that has been idle for forgetAfter.
 func (t *Transport) digestsLocked(now time.Time, full bool) []packet {
 	const active = 10 * time.Second
 	if len(t.targets) == 0 {
@@ -231,7 +232,8 @@ func (t *Transport) digestsLocked(now time.Time, full bool) []packet {
 // state returns the digest entry for another member: its highest known sequence number, and whether it has left.
 func (s *sender) state() state { return state{sender: s.name, highest: s.highest, left: s.left} }
 
-// everything returns a digest of all known senders, for memberlist's push/pull state exchange.
+// everything returns a digest, a message with the highest sequence number of every known sender, for memberlist's
+// push/pull state exchange.
 func (t *Transport) everything() []byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -287,8 +289,8 @@ func (t *Transport) answer(want []byte) {
 		return
 	}
 	if frames == nil {
-		// This node has none of the requested frames. Its digest names the oldest frame that it retains, so that the
-		// member stops asking for evicted frames.
+		// This node has none of the requested frames. Answer with the number of its own oldest retained frame (in a
+		// digest), so that the member stops asking for evicted frames.
 		_ = t.members.SendBestEffort(target, digest)
 		return
 	}

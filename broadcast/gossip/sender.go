@@ -20,7 +20,7 @@ type sender struct {
 	left    bool      // the member has announced its exit; NotifyLeave looks the same for a crash
 
 	// These fields are used while frames are missing.
-	informant string    // the member whose digest revealed the missing frames
+	informant string    // the member that reported a sequence number beyond the received frames
 	attempts  int       // how often the next frame has been requested
 	askAt     time.Time // when the next request is due; zero if no frame is missing
 	stuck     time.Time // since when the next frame has been missing
@@ -165,7 +165,8 @@ func (s *sender) lowestHeld() uint64 {
 // abandonLocked gives up the missing frames before the first buffered frame, or all missing frames if none is buffered.
 func (t *Transport) abandonLocked(s *sender, now time.Time) {
 	if len(s.held) == 0 {
-		// No later frame has arrived from which the bus could detect the loss, so report a gap on every topic.
+		// No later frame has arrived from which the bus could detect the loss, so report a gap on every topic. While
+		// too few members are reachable (t.doubt), an open gap already covers the loss.
 		s.next = s.highest + 1
 		s.askAt = time.Time{}
 		if t.doubt == nil {
@@ -228,7 +229,9 @@ func (t *Transport) learn(body []byte) {
 			continue
 		}
 		if t.begun && teller != about.sender && t.strangerLocked(about.sender) {
-			continue // this node may have forgotten the departed sender, and would deliver its frames again
+			// Ignore what a third member says about an unknown sender. The sender may have left so long ago that this
+			// node has forgotten it, and would fetch and deliver its frames again.
+			continue
 		}
 		first := max(1, about.oldest)
 		if !t.begun {
@@ -254,7 +257,9 @@ func (t *Transport) learn(body []byte) {
 		s.changed = now
 		delay := reorderDelay
 		if teller == s.name {
-			delay = 0 // request at once: senders announce frames too large for UDP this way
+			// The sender itself reports the number, as it does for a frame that is too large for UDP. Such a frame will
+			// not arrive by itself, so request it at once.
+			delay = 0
 		}
 		t.missLocked(s, teller, now, delay)
 	}

@@ -54,7 +54,7 @@ type Transport struct {
 	found    chan struct{}     // wakes the initial join when a member appears or answers
 	wants    chan []byte       // the queue of other members' retransmission requests
 	streams  chan struct{}     // a semaphore that limits concurrent TCP sends
-	meetings chan struct{}     // the same for TCP sends that first exchange member lists
+	meetings chan struct{}     // a semaphore for the TCP sends that first exchange member lists
 	closing  sync.Once
 	gone     chan struct{} // closed when Close has finished
 
@@ -67,7 +67,7 @@ type Transport struct {
 	listeners map[string]*listener
 	peers     map[string]*peer   // the other members, by name
 	deaf      map[string]*peer   // the members that only TCP reaches, not UDP
-	targets   []*memberlist.Node // the peers' addresses; never modified, so usable without mu
+	targets   []*memberlist.Node // the peers' addresses; replaced, never modified, so a copy needs no lock
 	lost      map[string]*loss   // members that vanished without announcing their exit
 	size      int                // the fleet's expected size, with this node and vanished members
 	senders   map[string]*sender
@@ -75,7 +75,7 @@ type Transport struct {
 	received  *store
 	number    uint64          // the sequence number of the last frame that this node sent
 	sentAt    time.Time       // when the last frame was sent
-	told      uint64          // the highest sequence number that needs no follow-up digest
+	told      uint64          // this node's highest sequence number that tailLocked need not announce
 	tellAt    time.Time       // the deadline for announcing the last sequence number to all
 	remindAt  time.Time       // when the next acknowledgement request is repeated
 	checkAt   time.Time       // when a few members are next probed for reachability
@@ -87,7 +87,7 @@ type Transport struct {
 	visits     int                       // how many join attempts are running
 	lookedAt   time.Time                 // when this node first looked for members
 	met        bool                      // this node has seen another member at least once
-	strict     bool                      // the published value of flagStrict: see showStrictness
+	strict     bool                      // merge only with nodes whose seeds match: see showStrictness
 }
 
 var _ broadcast.Transport = (*Transport)(nil)
@@ -222,7 +222,9 @@ func (t *Transport) Send(ctx context.Context, f broadcast.Frame) error {
 	t.sentAt = time.Now()
 	if t.told == t.number {
 		if f.Control {
-			t.told++ // a heartbeat needs no follow-up digest: the next heartbeat makes up for its loss
+			// Skip the usual announcement of the last frame's number (see tailLocked). If a heartbeat is lost, the next
+			// heartbeat makes up for it.
+			t.told++
 		} else {
 			t.tellAt = t.sentAt.Add(maxTailDelay)
 		}
@@ -239,7 +241,7 @@ func (t *Transport) Send(ctx context.Context, f broadcast.Frame) error {
 		t.carryLocked(p)
 	}
 	t.mu.Unlock()
-	t.news.Give() // schedules the digest that lets members detect the loss of the last frame
+	t.news.Give() // maintain announces this frame's number soon, so that members can detect its loss
 	t.sendAll(targets, message)
 	return nil
 }

@@ -32,10 +32,10 @@ const (
 	kindWant   = 3
 	kindHeard  = 4
 
-	flagLeft     = 1 // digest: the sender has left, or is about to
-	flagAsks     = 2 // digest: the teller requests an acknowledgement
-	flagStream   = 4 // digest, heard: the exchange uses TCP, because UDP packets seem to get lost
-	flagReliable = 1 // want: answer over TCP, because UDP packets seem to get lost
+	flagLeft     = 1 // in a digest: the member that the entry describes has left, or is about to
+	flagAsks     = 2 // in a digest: the member that sent it requests an acknowledgement
+	flagStream   = 4 // in a digest or an acknowledgement: TCP is used, because UDP packets seem to get lost
+	flagReliable = 1 // in a retransmission request: answer over TCP, because UDP packets seem to get lost
 
 	maxString = 255
 )
