@@ -69,7 +69,8 @@ func newEpoch() uint64 {
 // New creates a bus on a transport. It does no I/O: the first Subscribe or Publish on a topic does. Release the bus
 // with [Bus.Close].
 func New(options Options) (*Bus, error) {
-	_, fences := options.Transport.(Fencer) // before the transport is wrapped
+	// Check before validate wraps the transport, because the wrapper always has a Fence method.
+	_, fences := options.Transport.(Fencer)
 	options, err := options.validate()
 	if err != nil {
 		return nil, err
@@ -366,7 +367,7 @@ func (b *Bus) closeLanes() []*lane {
 }
 
 // goodbyeTimeout limits how long Close tries to tell the other nodes that this node is leaving. It is short, because a
-// lost goodbye only costs those nodes a gap.
+// lost goodbye only makes those nodes report a gap (possibly missed messages) to their subscribers.
 const goodbyeTimeout = time.Second
 
 func (b *Bus) sayGoodbye(ctx context.Context, lanes []*lane) {

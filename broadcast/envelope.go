@@ -125,7 +125,7 @@ type frame struct {
 	interval time.Duration // heartbeat: the longest time until the next heartbeat
 	flags    byte          // heartbeat: the flag constants, and the heartbeat's serial number
 
-	quiet    time.Duration // minimum age of the publisher's earlier messages when it encoded this frame
+	quiet    time.Duration // the publisher had sent no message for this long: see receiver.incarnation
 	database uint64        // the publisher's Redis database plus 1, or 0 for any: see Capabilities.database
 }
 

@@ -105,7 +105,9 @@ func (r *receiver) joinRound(s *Subscription) (*fenceRound, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case s.ctx.Err() != nil: // Close cancels s.ctx before it stops the listener, so no fence starts without one
+	// Close cancels s.ctx before it stops the transport's listener. So this check keeps the transport's Fence from
+	// being called on a topic without a listener.
+	case s.ctx.Err() != nil:
 		return nil, ErrClosed
 	case r.down:
 		return nil, errLinkDown

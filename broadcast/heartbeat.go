@@ -34,7 +34,7 @@ type pulse struct {
 	number    byte // serial number of the last heartbeat that the broker accepted
 	listens   int  // how many subscriptions this bus has on the topic
 	announced bool // this bus has published or subscribed on the topic, so other nodes may know it
-	dropped   bool // an enqueued message was dropped, and no heartbeat has revealed the gap yet
+	dropped   bool // a message from Enqueue was dropped, and no heartbeat has shown subscribers the loss yet
 }
 
 // tick runs when the heartbeat timer fires. It skips the heartbeat while messages are being sent, because they carry
@@ -64,12 +64,12 @@ func (l *lane) intervalLocked() time.Duration {
 	return l.bus.options.Heartbeat * time.Duration(min(1<<min(max(l.beats, 0), 16), idleHeartbeats))
 }
 
-// retryLocked schedules the retry of a failed heartbeat. The first retries come quickly, because Bus.SendError reports
-// the failure until a send succeeds.
+// retryLocked schedules the retry of a failed heartbeat. The first retries come quickly, because Bus.SendError keeps
+// reporting the failure until a send succeeds.
 //
-// On a transport with replay, one accepted heartbeat reaches every node, so the regular interval is not reset.
-// Otherwise each outage would end with a burst of heartbeats from every node to every node, just when the broker has a
-// backlog.
+// Without replay, the regular interval restarts at its minimum, because reconnecting nodes may miss a heartbeat. With
+// replay, one accepted heartbeat reaches every node, so the interval stays. Resetting it would end each outage with a
+// burst of heartbeats from every node to every node, just when the broker has a backlog.
 func (l *lane) retryLocked() {
 	l.idle = 0
 	l.failures++
@@ -137,7 +137,7 @@ func (l *lane) sendHeartbeat(ctx context.Context, leaving bool) {
 	due := l.due
 	l.due, l.announced = false, l.announced || l.listens > 0 || l.sequence > 0
 	if !l.announced {
-		l.beats = restBeats // not 0, so that the next message starts the timer (see news)
+		l.beats = restBeats // nonzero, so that lane.news starts the heartbeat timer after the next message
 	}
 	if !due && !leaving || !l.announced {
 		l.mu.Unlock()
@@ -181,7 +181,7 @@ func (l *lane) sendHeartbeat(ctx context.Context, leaving bool) {
 		l.scheduleLocked(max(l.beats, 0))
 	default:
 		l.timer.Stop()
-		l.beats = restBeats // not 0, so that the next message restarts the timer (see news)
+		l.beats = restBeats // nonzero, so that lane.news restarts the heartbeat timer after the next message
 	}
 }
 

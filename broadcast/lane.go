@@ -31,7 +31,7 @@ type lane struct {
 	rest     sync.Once     // closes the channel quiet
 	queue    []*outgoing   // messages that wait to be sent, oldest first
 	sequence uint64        // the last sequence number assigned to a message
-	settled  time.Time     // when the last frame of messages was finished; written only while busy
+	settled  time.Time     // when the last frame of messages was sent or given up; written only while busy
 	failure  error         // why an enqueued message was dropped; the next Flush returns it
 	trouble  error         // the last error of the frame that is being retried
 	drops    logLimit
@@ -304,7 +304,7 @@ func (l *lane) take(batch []*outgoing) (_ []*outgoing, first uint64) {
 	defer l.mu.Unlock()
 	size, taken := 0, 0
 	for _, o := range l.queue {
-		if o.record == nil { // a marker of Flush: answer it only after all earlier messages are sent
+		if o.record == nil { // no message, but a waiting Flush call: answer it after all earlier messages
 			if len(batch) > 0 {
 				break
 			}
@@ -348,7 +348,7 @@ func (l *lane) flush() <-chan error {
 	defer l.mu.Unlock()
 	mark := &outgoing{done: make(chan error, 1)}
 	switch {
-	case l.busy: // the sending goroutine will reach the marker
+	case l.busy: // the sending goroutine answers mark after the messages before it
 		l.queue = append(l.queue, mark)
 	case l.failure != nil:
 		mark.done <- l.failure

@@ -60,13 +60,14 @@ const (
 // errInterrupted means that a send stopped because the publisher's context ended, not because the broker failed.
 var errInterrupted = errors.New("broadcast: the publisher's context has ended")
 
-// deliver retries a frame until the broker accepts it, all its messages time out, or the bus is closed. It then reports
-// the result to the publishers. Each attempt sends the same bytes, so that subscribers recognize duplicates. first is
-// the sequence number of the frame's first message. err is the error of an earlier attempt, or nil.
+// deliver retries a frame until the broker accepts it or refuses it permanently, all its messages time out, or the bus
+// is closed. It then reports the result to the publishers, except that it requeues a batch that was too large. Each
+// attempt sends the same bytes, so that subscribers recognize duplicates. first is the sequence number of the frame's
+// first message. err is the error of an earlier attempt, or nil.
 func (l *lane) deliver(frame Frame, first uint64, batch []*outgoing, err error) {
 	pause, timeout := background.Backoff{Max: maxRetryDelay}, sendTimeout
-	// The broker has not failed, so retry at once. Use a short timeout, so that other publishers learn soon if the
-	// broker is unresponsive.
+	// The first attempt ended with the publisher's context, not by a failure of the broker, so retry at once. Use a
+	// short timeout, so that other publishers learn soon if the broker is unresponsive.
 	if errors.Is(err, errInterrupted) {
 		err, timeout = nil, 2*slowSend
 	}
@@ -216,8 +217,9 @@ func retryable(err error) bool {
 	return !errors.Is(err, ErrRejected) && !errors.Is(err, ErrTooLarge) && !errors.Is(err, ErrClosed)
 }
 
-// send passes a frame to the transport, and records the result for Bus.SendError. If the transport does not echo
-// frames, send also delivers the frame to this bus's own subscriptions.
+// send passes a frame to the transport, and records the result for Bus.SendError. It does not record a failure if ctx
+// ended within slowSend, which says nothing about the broker. If the transport does not echo frames, send also delivers
+// the frame to this bus's own subscriptions.
 func (l *lane) send(ctx context.Context, frame Frame) error {
 	began := time.Now()
 	err := l.bus.options.Transport.Send(ctx, frame)

@@ -18,7 +18,7 @@ type queue struct {
 	overflowing           bool
 
 	down bool // the transport's last report was that the connection is down
-	owed bool // messages were lost during the outage, so the closing gap must have MustFlush even after a replay
+	owed bool // the bus found a loss while down, so the gap that ends the outage must have MustFlush, not Resumed
 
 	popped   uint64 // total number of items passed to the handler
 	handling bool   // the handler is still processing the last popped item
@@ -129,9 +129,10 @@ func (q *queue) pushLocked(gap Gap) {
 	}
 }
 
-// end returns the position after the last item: the number of items popped or still queued. Merging gaps lowers the
-// position, but never below a mark. The gaps before a mark were merged when they were pushed, so a later merge only
-// undoes a later append.
+// end returns the position after the last item: the number of items popped or still queued. A Fence call waits until
+// the handler reaches that position (a mark). Merging gaps lowers end, but never below a mark, which the handler could
+// then not reach. The gaps before a mark were merged when they were pushed, so a later merge only undoes a later
+// append.
 func (q *queue) end() uint64 { return q.popped + uint64(q.count) }
 
 // mark returns a channel that is closed when the handler has finished all items that are queued now. It returns nil if

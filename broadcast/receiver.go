@@ -31,7 +31,7 @@ type receiver struct {
 	names         interner
 	down          bool        // the transport has reported that the connection is down
 	upSince       time.Time   // when the transport last reported a closed gap, as after a reconnect
-	flushed       time.Time   // when subscribers last got a gap that covers all publishers
+	flushed       time.Time   // when a transport's gap or detectOutage last made subscribers drop their state
 	reorder       *time.Timer // fires when the wait for a missing message is over
 	reordering    bool        // the reorder timer is running
 	round         *fenceRound // the transport fence in progress, or nil
@@ -56,11 +56,11 @@ type incarnation struct {
 	interval  time.Duration // the longest time until its next heartbeat, as it announced
 	beat      byte          // serial number of its last heartbeat; 0 if unknown
 	beaten    time.Time     // when its last heartbeat arrived
-	resting   bool          // it has announced that it stops its heartbeats
-	missed    bool          // its heartbeats stopped without an announcement
-	listening bool          // it has a subscription on the topic
-	left      bool          // it has closed its bus, or has restarted with another epoch
-	strange   bool          // it is newly seen, so report its missing earlier messages as NewOrigin
+	resting   bool          // the publisher has announced that it stops its heartbeats
+	missed    bool          // the publisher's heartbeats stopped without an announcement
+	listening bool          // the publisher also subscribes to the topic
+	left      bool          // the publisher has closed its bus, or has restarted with another epoch
+	strange   bool          // the publisher is newly seen, so its missing earlier messages are a NewOrigin gap
 }
 
 func newReceiver(bus *Bus, topic string) *receiver {
@@ -129,8 +129,9 @@ func (r *receiver) refuse(err error) {
 	r.report(Gap{Reason: Unreadable})
 }
 
-// record handles message number n of a publisher. It delivers the message, drops it as a duplicate, or holds it back
-// until the earlier messages arrive.
+// record handles message number n of a publisher. It drops a duplicate, and delivers the next expected message. If
+// earlier messages are missing, an ordered transport has lost them, so record reports a gap first. On other transports
+// it holds the message back until they arrive.
 func (r *receiver) record(from *incarnation, n uint64, record []byte, now time.Time) {
 	verdict := from.place(n)
 	if verdict == ahead && r.bus.capabilities.Ordered {
@@ -203,8 +204,8 @@ func (r *receiver) decode(from *incarnation, n uint64, record []byte) (Message, 
 	return m, true
 }
 
-// detectOutage reports a gap for all publishers if heartbeats of one peer were lost. Without that gap, this loss would
-// go unnoticed:
+// detectOutage reports a gap for all publishers if heartbeats of one peer were lost. It does so only on a transport
+// that neither reports every loss nor replays, where this loss would otherwise go unnoticed:
 //
 //  1. The link between two of the broker's servers fails. This node stays connected, so the transport reports nothing.
 //  2. Behind that link, a publisher that this node has never seen sends a message and exits.
@@ -257,7 +258,9 @@ func (r *receiver) incarnation(f *frame, now time.Time) *incarnation {
 	origin, strange := string(f.origin), true
 	if back := r.dormant[peerID{origin, f.epoch}]; back != nil {
 		delete(r.dormant, back.peerID)
-		back.listening = false // so that its next heartbeat counts as a new subscription, which this node answers
+		// Treat the returning publisher's next heartbeat as a new subscription, so that this node soon sends its own
+		// heartbeat and the publisher learns of it.
+		back.listening = false
 		r.peers[origin] = append(known, back)
 		return back
 	}

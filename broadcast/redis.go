@@ -61,8 +61,9 @@ type RedisOptions struct {
 	// StartWithoutRedis lets the constructor succeed while the server is unavailable. Messages then wait in the send
 	// queue, and Subscribe waits too. Default: the constructor fails.
 	//
-	// Unless Client.Dialer.Timeout is set, the constructor waits at most 2 s for a slow server. The attempt then
-	// continues in the background, and Subscribe returns its error.
+	// With the option, the constructor waits at most 1 s for a slow server. Without it, the constructor waits at most 2
+	// s, unless Client.Dialer.Timeout is set. The attempt then continues in the background. Subscribe returns its
+	// error, but with the option only a permanent error.
 	StartWithoutRedis bool
 }
 

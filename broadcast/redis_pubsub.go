@@ -148,7 +148,8 @@ func (t *redisPubSub) keepLink(server *redisServer) {
 }
 
 // watch makes a connection available to the listeners, and checks it periodically with HELLO. It returns when the
-// connection ends or the server has become a replica. It calls up after each successful check.
+// connection ends or the server has become a replica. After each successful check it calls the function up, which
+// resets the reconnect backoff.
 func (t *redisPubSub) watch(server *redisServer, c *subscriberConn, up func()) (err error) {
 	witness := c
 	if !c.resp3 {

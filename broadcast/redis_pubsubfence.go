@@ -50,7 +50,9 @@ func (t *redisPubSub) Fence(ctx context.Context, topic string) error {
 		return errDemoted
 	case helloField(hello, "dragonfly_version") != "":
 		return errDragonfly
-	case !t.sharded && helloField(hello, "mode") == "cluster": // a cluster node that Client.ForceSingleClient hides
+	// Client.ForceSingleClient makes a cluster node look like a single server, but a cluster forwards PUBLISH after its
+	// reply, so the fence would prove nothing.
+	case !t.sharded && helloField(hello, "mode") == "cluster":
 		return errClusterPubSub
 	}
 	return nil

@@ -9,7 +9,7 @@ import (
 const (
 	retentionParts = 64      // a stream is trimmed in steps of about 1/64 of MaxBytes or MaxAge
 	entryOverhead  = 32      // approximate bytes that Redis needs for an entry besides the frame
-	worthTrimming  = 4 << 10 // a heartbeat trims an idle stream only if that frees this many bytes
+	worthTrimming  = 4 << 10 // the fewest freed bytes for which a heartbeat's XADD trims an idle stream
 
 	// trimLag is the longest expected delay between a node's decision to trim a stream and the moment when other nodes
 	// read the heartbeat that trimmed it.
@@ -42,7 +42,7 @@ type part struct {
 }
 
 // found records the entries that the stream already holds when this node subscribes. XINFO does not report their size,
-// so found assumes just enough bytes for a heartbeat to trim them.
+// so found assumes worthTrimming, the least size for which a heartbeat's XADD trims them once they are too old.
 func (r *retention) found(info streamInfo) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -162,7 +162,8 @@ func (r *retention) trimmed(from, id string) bool {
 	return true
 }
 
-// renew reports whether to extend the TTL of the stream keys now. It allows one extension for each eighth of life.
+// renew reports whether to extend the TTL of the stream keys now. life is that TTL, and renew allows one extension
+// every life/8.
 func (r *retention) renew(life time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

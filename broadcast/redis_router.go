@@ -22,7 +22,7 @@ import (
 
 const (
 	checkInterval  = time.Second            // how often to check that the servers in use are still the primaries
-	queryTimeout   = time.Second            // for that check, and for commands in flight on a demoted server
+	queryTimeout   = time.Second            // for a topology check, and for commands in flight on a demoted server
 	discoveryPause = 200 * time.Millisecond // minimum time between two discoveries of the topology
 )
 
@@ -34,7 +34,7 @@ var errReplaced = errors.New("broadcast: another Redis server has taken over")
 type router struct {
 	option  rueidis.ClientOption
 	kind    topology.Kind
-	source  topology.Source   // nil for a single address, whose failovers conn.Pinned follows
+	source  topology.Source   // asks the sentinels or the cluster for the primaries; nil for a single address
 	doubt   background.Signal // triggers a discovery, because the topology may have changed
 	builder rueidis.Builder
 
@@ -116,7 +116,8 @@ func (r *router) reach(ctx context.Context) error {
 	return nil
 }
 
-// follow refreshes the topology, periodically and after suspicious errors, until the router is closed.
+// follow refreshes the topology, periodically and after errors that suggest a failover or a slot move, until the router
+// is closed.
 func (r *router) follow() {
 	tick := time.Tick(checkInterval)
 	for discovered := time.Now(); ; {

@@ -17,7 +17,7 @@ const (
 	startWait    = 2 * time.Second // without StartWithoutRedis, unless Client.Dialer.Timeout is set
 )
 
-// startRedis connects to Redis, and calls over to build the transport. If Redis is slow, or is down with
+// startRedis connects to Redis, and builds the transport with the function over. If Redis is slow, or is down with
 // StartWithoutRedis set, it returns a placeholder that keeps connecting in the background.
 func startRedis(options RedisOptions, capabilities Capabilities, over func(*redis) (Transport, error)) (Transport, error) {
 	capabilities.System, capabilities.Ordered, capabilities.Echo = "redis", true, true

@@ -19,7 +19,7 @@ const maxRepeatedBytes = 1 << 10
 // A checkpoint is the state of a stream at the last successful fence.
 type checkpoint struct {
 	info        streamInfo
-	index, gaps uint64 // the listener's index and gap count at that fence
+	index, gaps uint64 // the listener's counts of entries passed and of gaps reported, at that fence
 }
 
 // readSince reads a stream for a fence, with the same result as readCounted. If XINFO STREAM would return large frames,

@@ -20,7 +20,7 @@ type streamInfo struct {
 	firstID string // ID of the oldest entry that still exists
 	length  uint64
 	added   uint64 // entries ever added
-	counted bool   // the server reports the field added, as Redis 7 and later do
+	counted bool   // the reply has entries-added, as from Redis 7, so the field added is valid
 	repeats int    // combined size of the first and the last frame, which the reply includes
 	missing bool   // there is no such stream
 }

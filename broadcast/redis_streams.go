@@ -412,8 +412,8 @@ type countedRead struct {
 	full          bool // the read reached its COUNT, so more data entries may follow
 }
 
-// readCounted runs XREAD and XINFO STREAM in one transaction, so the counters show exactly how many unread entries were
-// trimmed. keys are a topic's data stream and, optionally, its control stream.
+// readCounted runs XREAD and XINFO STREAM in one transaction, so the counters show whether unread entries were trimmed,
+// and from Redis 7 exactly how many. keys are a topic's data stream and, optionally, its control stream.
 func (t *redisStreams) readCounted(ctx context.Context, keys, positions []string) (countedRead, error) {
 	return t.readWith(ctx, t.client.B().XinfoStream().Key(keys[0]).Build(), infoOf, keys, positions)
 }
@@ -460,7 +460,7 @@ func (t *redisStreams) readWith(
 	if len(keys) > 1 {
 		read.control = entries[keys[1]]
 	}
-	if time.Since(began) < sendTimeout/4 { // the read was fast, so twice the batch will not time out
+	if time.Since(began) < sendTimeout/4 { // the read was fast, so a doubled COUNT should not time out
 		t.batch.Store(min(2*batch, streamBatch))
 	}
 	return read, nil

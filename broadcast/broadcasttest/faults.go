@@ -234,7 +234,7 @@ func (s *suite) replays(a account) {
 	}
 }
 
-// turnedOut waits until the broker refuses a node's frames.
+// turnedOut waits until a node whose credentials have expired fails to send a frame.
 func (s *suite) turnedOut(n node) {
 	s.Helper()
 	ctx := s.patient()

@@ -416,7 +416,7 @@ func (t *traffic) end() {
 	t.running.Wait()
 }
 
-// flowing waits until every recorder has received at least further new messages from each node in from.
+// flowing waits until every recorder has received new messages from each node in from. further is how many each needs.
 func (s *suite) flowing(within time.Duration, further int, from []node, recorders ...*Recorder) {
 	s.Helper()
 	starts := make([]int, len(recorders))
