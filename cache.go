@@ -114,8 +114,8 @@ func (c *cache) shutDown(ctx context.Context, prefixes ...string) error {
 	}, prefixes...)
 }
 
-// emptyCacheBytes is the memory of a cache's own structs, which counts towards Options.MaxBytes. Its views of L1
-// (localcache.View) are counted separately. TestManyCachesAreSmall measures it.
+// emptyCacheBytes is the memory of a cache's own structs, which counts towards Options.MaxBytes. The cache's handles on
+// the shared L1 (localcache.View) are counted separately. TestManyCachesAreSmall measures it.
 const emptyCacheBytes = 1500 +
 	int64(unsafe.Sizeof(readthrough.Pipeline{})+unsafe.Sizeof(member{})+unsafe.Sizeof(write.Writer{}))
 
@@ -141,7 +141,8 @@ func (c *cache) open(client *client, config erasedConfig, role tagRole) error {
 	if n.Closed() {
 		return ErrClosed
 	}
-	// A loader's not-found result is a marker in the key. Without a loader, L1 caches keys that Redis does not hold.
+	// Without a loader, L1 caches not-found results for keys that Redis does not hold. While a cluster slot migrates,
+	// such a result can become stale without an invalidation, so the heartbeats must watch for migrations.
 	if config.NegativeTTL > 0 && !config.loads() {
 		n.Servers.KeepMissingKeys()
 	}

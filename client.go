@@ -34,7 +34,8 @@ import (
 // [New] share its connections, its L1 budget and its telemetry. All methods may be called from any goroutine.
 type Client struct{ core clientCore }
 
-// clientCore hides the types behind a Client from the user's compiler: see cacheCore.
+// clientCore hides the types behind a Client. Otherwise each package that uses a Client would compile the generic types
+// among them, which slows its build: see cacheCore.
 type clientCore interface {
 	Close(ctx context.Context) error
 	Fence(ctx context.Context) error

@@ -42,7 +42,7 @@ type Event struct {
 }
 
 // Events returns a channel of this cache's events from now on, for debugging and tests. The channel is closed when ctx
-// ends or the client is closed.
+// ends, or when the cache or its client is closed.
 //
 // The cache never waits for the receiver. The channel buffers the given number of events, at least 1. Further events
 // are dropped and counted in CacheStats.EventsLost. The events of one goroutine arrive in order. L1 does not store
@@ -65,9 +65,9 @@ type feed struct {
 	lost     atomic.Uint64
 
 	itemPrefix string // the Config.Prefix that the user has set
-	ofTags     bool   // the cache holds a Tagged's generations, whose hits InspectHandler leaves out
+	ofTags     bool   // the cache holds a Tagged's tags, not items, so InspectHandler omits its hits
 
-	mu          sync.Mutex                 // guards the fields below, the flag Subscribed, and channel sends
+	mu          sync.Mutex                 // guards the fields below, readthrough.Subscribed, and channel sends
 	subscribers map[chan Event]func() bool // each with the function that stops watching its context
 	closed      bool
 }
@@ -122,7 +122,8 @@ func (f *feed) Hit(key string, absent bool) {
 func (f *feed) Miss(key string)              { f.send(EventMiss, key, "", nil) }
 func (f *feed) Loaded(key string, err error) { f.send(EventLoad, key, "", err) }
 
-// itemKey removes the generations of its tags from an item's Redis key.
+// itemKey converts the Redis key of a Tagged's item to Config.Prefix plus the user's key. It removes the generations,
+// the random numbers that stand for the item's tags: see Tagged.
 func (f *feed) itemKey(full string) string {
 	return f.itemPrefix + f.keys.User(full[len(f.keys.Prefix):])
 }

@@ -42,11 +42,11 @@ type Health struct {
 
 	Undelivered UndeliveredStats // invalidations that wait for Redis; they do not affect Ready
 
-	// Refusals are the operations that Redis currently refuses. Reason shows the first. Only refused connections affect
-	// Ready.
+	// Refusals are the operations that Redis currently refuses. Reason shows the first, unless a server has a more
+	// important problem. Only refused connections affect Ready.
 	Refusals []Refusal
 
-	Source SourceStats // the relays of package source; they do not affect Ready
+	Source SourceStats // the relays that turn database changes into invalidations; no effect on Ready
 
 	// Bypasses has the caches on which SetBypass is in effect, by name. They do not affect Ready.
 	Bypasses map[string]Bypass
@@ -96,7 +96,8 @@ func (c *client) Health() Health {
 	mirrors := c.node.Mirrors.Health()
 	health.Reason = cmp.Or(health.Reason, mirrors.Failure, health.Source.reason(), mirrors.Warning)
 	health.Reason = cmp.Or(health.Reason, c.node.Peers.Mixed(), c.unknownVersion())
-	if loss := c.node.Remote.Undelivered.LossReport(); loss != "" { // appended, or the outage's reason would hide it
+	// Invalidations are lost when their queue overflows in an outage. Append that report, or the outage would hide it.
+	if loss := c.node.Remote.Undelivered.LossReport(); loss != "" {
 		health.Reason = strings.TrimPrefix(health.Reason+"; "+loss, "; ")
 	}
 	if c.node.Closed() {
@@ -131,7 +132,7 @@ func (c *client) healthOf(s *servers.Server) (ready bool, since time.Time, reaso
 		return false, since, c.node.Secrets.Redact(trouble).Error()
 	}
 	switch {
-	// Unreachable may already know of a lost connection for which status has no error yet.
+	// Check LastError too: Unreachable may report a lost connection before status has an error to show.
 	case s.Degraded() && status.LastError != nil && s.Unreachable():
 		return false, status.Since, status.LastError.Error()
 	case s.Degraded():
@@ -239,9 +240,9 @@ func (h Health) MarshalJSON() ([]byte, error) {
 	}{h.Ready, h.Mode, h.Serving, h.Reason, h.Since, h.Links, h.Undelivered, h.Refusals, h.Source, bypassed})
 }
 
-// A Mode is what keeps the entries of one server coherent in L1, from best to worst. In all modes but ModeTracking,
-// unless Options.Tracking is RequireBus, reads with Fresh, MaxStaleness or BypassL1 go to Redis, Client.Fence fails,
-// and hits count as CacheStats.LocalStale.
+// A Mode is what keeps the entries of one server coherent in L1, from best to worst. Every mode but ModeTracking is
+// degraded, unless Options.Tracking is RequireBus. In a degraded mode, reads with Fresh, MaxStaleness or BypassL1 go to
+// Redis, Client.Fence fails, and hits count as CacheStats.LocalStale.
 type Mode int
 
 const (
@@ -284,7 +285,7 @@ type Refusal struct {
 	Prefix string    `json:"prefix,omitempty"` // of the cache whose keys the ACL forbids; empty for all keys
 	Answer string    `json:"answer"`           // the last error reply
 	Since  time.Time `json:"since"`
-	Count  uint64    `json:"count"` // how often Redis has refused the operation since then
+	Count  uint64    `json:"count"` // how often Redis has refused the operation, counted from Since
 }
 
 // String returns one line for people.

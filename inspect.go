@@ -267,9 +267,10 @@ func (e compared) MarshalJSON() ([]byte, error) {
 		LastRejection    *event          `json:"last_rejection,omitempty"`
 		Refusals         []Refusal       `json:"refusals,omitempty"` // of the server of the key
 		LastStale        *event          `json:"last_stale,omitempty"`
-		Bypass           string          `json:"bypassed,omitempty"` // "bypass" would fail to decode into Explanation
-		Untracked        bool            `json:"untracked,omitempty"`
-		Comparison       audit.Verdict   `json:"comparison,omitempty"`
+		// Programs decode this JSON into Explanation. A string named "bypass" would fail to decode into its Bypass.
+		Bypass     string        `json:"bypassed,omitempty"`
+		Untracked  bool          `json:"untracked,omitempty"`
+		Comparison audit.Verdict `json:"comparison,omitempty"`
 	}{
 		Key:      keycodec.Text(e.Key),
 		Tags:     keycodec.Texts(e.Tags),

@@ -136,8 +136,8 @@ func itemsOf(t *tagged, keys []string) (items []string, indexes []int) {
 // is not a pattern: "user:*" matches only keys that contain the *, and causes a warning.
 //
 // This node clears all of L1. Without Redis, or with RequireBus, all nodes do. A Tagged cache of this client loses all
-// its items. Other nodes also drop their fail-safe values of the caches that this client has. What Invalidate says
-// about ctx and errors applies.
+// its items, even if prefix names only some of them. Other nodes also drop their fail-safe values of the caches that
+// this client has. What Invalidate says about ctx and errors applies.
 func (c *Client) InvalidatePrefix(ctx context.Context, prefix string) error {
 	return c.core.InvalidatePrefix(ctx, prefix)
 }
@@ -156,7 +156,9 @@ func (c *client) InvalidatePrefix(ctx context.Context, prefix string) error {
 	err := c.node.Deleter.DeletePrefix(ctx, strings.Clone(prefix)) // the deletion outlives ctx
 	for _, t := range c.taggedCaches() {
 		if item, ok := t.itemOf(prefix); ok && item != "" {
-			err = errs.Join(err, t.index.InvalidateAll(ctx)) // the scan misses tagged items, whose Redis keys differ
+			// The Redis key of a tagged item does not begin with the user's key, so the scan cannot match a part of the
+			// items. Invalidate all of them instead.
+			err = errs.Join(err, t.index.InvalidateAll(ctx))
 		}
 	}
 	return err

@@ -24,7 +24,7 @@ import (
 // readthrough.Errors.
 type absence struct {
 	own  error // Config.NotFound, or nil
-	both error // what readers get in place of a bare ErrNotFound
+	both error // matches both own and ErrNotFound; readers get it in place of a bare ErrNotFound
 }
 
 // onlyErrNotFound is shared by the caches without Config.NotFound, of which a client may have thousands.
@@ -157,7 +157,9 @@ func (a *absence) splitByKey(cache string, err error, keys []string) (byKey map[
 			}
 			return rest
 		case interface{ Unwrap() error }:
-			split(e.Unwrap()) // the wrapper may mean that the loader gave up, so it still applies to the other keys
+			// Collect the KeyErrors inside a wrapping error. The wrapper may mean that the loader gave up, so the whole
+			// error still applies to the keys without a KeyError.
+			split(e.Unwrap())
 		}
 		return []error{err}
 	}
@@ -173,9 +175,9 @@ func hasKeyError(err error) bool {
 	return errors.As(err, &keyError)
 }
 
-// unambiguous converts the error of a load of the given number of keys. If the error joins a not-found result with a
-// failure, nothing says which key had which. The result then does not match ErrNotFound, so that no existing item is
-// cached as not found.
+// unambiguous converts the error of a load of the given number of keys. If the error of several keys joins a not-found
+// result with a failure, nothing says which key had which. The result then does not match ErrNotFound, so that no
+// existing item is cached as not found.
 func (a *absence) unambiguous(err error, keys int) error {
 	if a.mixesFailure(err, keys) {
 		return notAnAbsence{err, a.own}
@@ -186,7 +188,8 @@ func (a *absence) unambiguous(err error, keys int) error {
 // errorfType is the type of fmt.Errorf with several %w. Such an error describes one event, as in "not found: no rows".
 var errorfType = reflect.TypeOf(fmt.Errorf("%w%w", io.EOF, io.EOF))
 
-// mixesFailure reports whether err lists the results of several keys, of which one is ErrNotFound and another is not.
+// mixesFailure reports whether err lists the results of several keys, of which one is a not-found result and another is
+// a failure.
 func (a *absence) mixesFailure(err error, keys int) bool {
 	if !a.reportedBy(err) {
 		return false

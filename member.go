@@ -31,8 +31,8 @@ type member struct {
 	feed    feed
 	absence *absence
 
-	prefixWarned atomic.Bool // noteKey has logged its warning
-	loaderNoted  atomic.Bool // noteMiss has logged its advice, or the cache has been written
+	prefixWarned atomic.Bool // noteKey has warned that a caller's key already had the cache's prefix
+	loaderNoted  atomic.Bool // noteMiss has advised to set Config.Load, or a write made that advice needless
 
 	lastGood *failsafe.Store // nil without Config.FailSafe
 	hot      *refresh.Hot    // nil without Config.RefreshInvalidated
@@ -173,7 +173,9 @@ func (m *member) newWriter(client *client, config erasedConfig, role tagRole) *w
 		LeaseTTL:      m.LeaseTTL(),
 		RemoteTimeout: client.options.RemoteTimeout,
 	}
-	if role.generations || role.items != nil { // a Tagged calls noteWrite itself, with the keys that the user passed
+	// The inner caches of a Tagged get internal keys, so they skip the warning about a key that already has the prefix.
+	// The Tagged calls noteWrite itself, with the keys that the user passed.
+	if role.generations || role.items != nil {
 		w.Check = m.Check
 	}
 	if config.Store != nil {
@@ -209,8 +211,8 @@ func (m *member) noteMiss(key string, err error) {
 	}
 }
 
-// noteWrite calls noteKey for the keys of a write. It also turns off the advice of noteMiss, because a cache that the
-// program writes may need no loader.
+// noteWrite warns once if a written key already has the cache's prefix. It also turns off noteMiss's advice to set
+// Config.Load, because a cache that the program writes may need no loader.
 func (m *member) noteWrite(keys ...string) {
 	for _, key := range keys {
 		m.noteKey(key)
@@ -220,7 +222,8 @@ func (m *member) noteWrite(keys ...string) {
 	}
 }
 
-// checkWrite calls noteWrite, and returns an error if the key is invalid or the cache is closed.
+// checkWrite returns an error if the key is invalid or the cache is closed. It first warns of a key that already has
+// the cache's prefix: see noteWrite.
 func (m *member) checkWrite(key string) error {
 	m.noteWrite(key)
 	return m.Check(key)
@@ -269,17 +272,18 @@ func (m *member) Invalidate(full string, cause localcache.Cause) {
 	}
 }
 
-// deletionNotice reports whether an invalidated key is a note key, and handles it. The invalidation of an item's own
-// key may mean an expiry, so FailSafe keeps its last good value. A node that deletes the item therefore also sets and
-// deletes a note key, which makes the other nodes drop that value. One note key stands for the whole cache. See
-// l2.Tombstones.
+// deletionNotice reports whether an invalidated key is a note key, a companion key that announces an item's deletion.
+// If so, it drops the item's last good value. The invalidation of the item's own key cannot do that, because it may
+// mean only an expiry, which FailSafe must survive. So a deleting node also sets and deletes the note key. A note key
+// that ends in l2.EveryKey announces the deletion of all items. See l2.Tombstones.
 func (m *member) deletionNotice(full string) bool {
 	key, rest, isNotice := strings.Cut(full, l2.NoteSuffix)
 	if isNotice && rest == l2.EveryKey && key == m.Keys.Prefix {
 		m.Node.Servers.RaiseAllMinWatermarks()
 		m.Emptied()
 	} else if isNotice {
-		m.Node.Servers.RaiseMinWatermark(key) // a lagging replica could return the deleted value
+		// A lagging replica could return the deleted value, so replicas must catch up before they serve this key.
+		m.Node.Servers.RaiseMinWatermark(key)
 		m.Overwritten(key)
 	}
 	return isNotice

@@ -53,7 +53,8 @@ func (s SourceStats) reason() string {
 	return ""
 }
 
-// A relayClient is a Client as package source sees it. It implements relay.Client.
+// A relayClient is the view of a Client for the relays of package source, which turn a database's changes into
+// invalidations. It implements relay.Client.
 type relayClient client
 
 // self lets extension.RelayClientOf find the Client, also inside a user's type that embeds it.
@@ -68,7 +69,8 @@ func (c *relayClient) Claims() (claims []relay.Claim) {
 	} else if c.options.Tracking == RequireBus {
 		common = []string{relay.Announced}
 	}
-	// Open stores AllKeys as the empty prefix. It does not say which keys this client caches, so it is no claim.
+	// A claim tells the database that this client caches the keys under a prefix, so that relays may delete them. Leave
+	// out the empty prefix, which stands for AllKeys and does not say which keys are cached.
 	prefixes := slices.DeleteFunc(slices.Clone(c.options.Prefixes), func(prefix string) bool { return prefix == "" })
 	for _, prefix := range prefixes {
 		claims = append(claims, relay.Claim{Prefix: prefix, Kind: strings.Join(common, " ")})
@@ -118,9 +120,9 @@ func (c *relayClient) Step(ctx context.Context, sweep *relay.Sweep, deadline tim
 	return c.unlink(ctx, sweep, deadline)
 }
 
-// unlink scans Redis until the deadline, and deletes the keys that match the sweep, for example after a TRUNCATE. It
-// saves its position in sweep.Cursor, so that the next call continues there. It is a resumable form of
-// l2.Scanner.EmptyPrefix.
+// unlink scans Redis until the deadline, and deletes the keys that match sweep's prefixes and pattern, for example
+// after a table's TRUNCATE. It saves its position in sweep.Cursor, so that the next call continues there. It is a
+// resumable form of l2.Scanner.EmptyPrefix.
 func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline time.Time) error {
 	pattern, err := regexp.Compile(sweep.Pattern)
 	if err != nil {
@@ -145,7 +147,9 @@ func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline t
 		}
 		_, err := batch.Unlink(ctx, keys)
 		if err == nil {
-			_ = c.node.Announce(ctx, keys) // if this fails, Swept below still clears L1 on all nodes
+			// Announce the keys on the bus. Ignore a failure: with RequireBus, Swept clears L1 on all nodes after the
+			// scan.
+			_ = c.node.Announce(ctx, keys)
 		}
 		return err
 	}}

@@ -226,7 +226,8 @@ func (d dropInMember) stats() (_ CacheStats, shadows bool) {
 // Clients of different servers may share the stores. All methods may be called from any goroutine.
 type CacheStores struct{ core storesCore }
 
-// storesCore hides rueidisclient.Stores from the user's compiler: see cacheCore.
+// storesCore hides rueidisclient.Stores, so that the user's package need not compile the generic types inside it: see
+// cacheCore.
 type storesCore interface {
 	New() rueidis.CacheStore
 	Stats() localcache.Stats

@@ -103,7 +103,9 @@ func NewRueidisWithOptions(options Options) (rueidis.Client, error) {
 // startUncached is startDropIn for DisableCache. The program may still want typed caches, so it tries a Client with
 // tracking, then a Client without tracking, and last rueidis.NewClient.
 func startUncached(options Options) (rueidis.Client, error) {
-	if options.StartWithoutRedis { // the server may refuse tracking after the start
+	// Open may succeed before the server is reached, so a refusal of tracking would come too late for the fallback
+	// below. Accept a server without tracking from the start.
+	if options.StartWithoutRedis {
 		options = options.withOptionalTracking()
 	}
 	client, err := startDropIn(options)
@@ -139,7 +141,8 @@ func openLikeRueidis(ctx context.Context, options Options) (*Client, error) {
 	slowCredentials := watchCredentials(&options.Redis)
 	client, err := openUnlessBusy(ctx, options)
 	if slowCredentials.Load() || errors.Is(err, conn.ErrSlowCredentials) {
-		until = until.Add(timeout) // rueidis does not count the time of AuthCredentialsFn
+		// Allow more time, because rueidis does not count a slow AuthCredentialsFn against its dial timeout.
+		until = until.Add(timeout)
 	}
 	mayRetry := func() bool { return errors.Is(err, ErrUnavailable) && time.Now().Before(until) }
 	if !mayRetry() {

@@ -23,7 +23,7 @@ type Stats struct {
 	Refusals    []Refusal        // what Redis currently refuses
 	Recency     RecencyStats     // hits that were reported to Redis
 	Losses      LossStats        // what disconnects have cost L1
-	Source      SourceStats      // the relays of package source
+	Source      SourceStats      // the relays that turn database changes into invalidations: see package source
 }
 
 // CacheStats counts the reads of one cache by the tier that answered. While reads run, LocalHits and LocalMisses are
@@ -76,7 +76,7 @@ type CacheStats struct {
 	FailSafe    uint64 `json:"fail_safe"`   // reads that Config.FailSafe answered with the last good value
 	EventsLost  uint64 `json:"events_lost"` // events that did not fit a channel of Cache.Events
 	Announced   uint64 `json:"announced"`   // invalidations that Redis sent for the prefix; not bus messages
-	Unheld      uint64 `json:"unheld"`      // those invalidations whose key L1 did not hold: see Client.SetUntracked
+	Unheld      uint64 `json:"unheld"`      // part of Announced whose key was not in L1: see Client.SetUntracked
 
 	Verify VerifyStats `json:"verify"` // the results of Options.Verify
 	Shadow ShadowStats `json:"shadow"` // the results of Config.Shadow
@@ -125,8 +125,8 @@ type RecencyStats struct {
 // LossStats says what disconnects have cost L1. A disconnect costs nothing if Redis changed nothing meanwhile.
 // Otherwise L1 starts empty, and the node rereads what it held.
 type LossStats struct {
-	Resumed   uint64 `json:"resumed"`   // disconnects that cost nothing
-	Lost      uint64 `json:"lost"`      // items that L1 held at the other disconnects
+	Resumed   uint64 `json:"resumed"`   // disconnects after which L1 kept its items
+	Lost      uint64 `json:"lost"`      // items that L1 dropped at disconnects that do not count as Resumed
 	Refilled  uint64 `json:"refilled"`  // lost items that the node reread before a reader asked
 	Forgotten uint64 `json:"forgotten"` // lost items that neither the node nor a reader reread in time
 }
@@ -273,7 +273,7 @@ func linkStats(n *node.Node) []LinkStats {
 }
 
 func linkStatsOf(n *node.Node, s *servers.Server) LinkStats {
-	staleness := max(localcache.Now().Sub(s.Shard.AsOf()), 0) // a heartbeat just after Now makes it negative
+	staleness := max(localcache.Now().Sub(s.Shard.AsOf()), 0) // a concurrent heartbeat may be newer than Now
 	switch {
 	case s.Degraded():
 		staleness = -1
@@ -352,7 +352,7 @@ func (c *client) observe(snapshot *telemetry.Snapshot) {
 	effects := func(n localcache.InvalidationCounts) telemetry.Effects {
 		return telemetry.Effects{Evicted: int64(n.Evicted), Absent: int64(n.Absent)}
 	}
-	// The caches share one store, so what it counts belongs to the client.
+	// All caches share one L1, so its counters are reported for the client, not for each cache.
 	snapshot.Store = telemetry.StoreSnapshot{
 		Items: local.Items,
 		Evictions: telemetry.Evictions{
@@ -402,11 +402,12 @@ func (c *client) observe(snapshot *telemetry.Snapshot) {
 			Reason:    refusal.Reason,
 			Operation: refusal.What,
 		}
-		if !slices.Contains(snapshot.Refusals, one) { // refusals may differ only in their prefix
+		if !slices.Contains(snapshot.Refusals, one) { // skip a refusal that differs only in its Prefix
 			snapshot.Refusals = append(snapshot.Refusals, one)
 		}
 	}
-	// With StartWithoutRedis, the client may have reached no server yet. Report the outage under the placeholder.
+	// With StartWithoutRedis, the client may have reached no server yet. Report the outage for the placeholder Server,
+	// which stands in for the unknown primaries.
 	if s := c.node.Servers.Uncovered(); s != nil && len(c.node.Servers.All()) == 0 {
 		snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{
 			Server:    telemetry.ParseServer(s.Node.Address),
@@ -430,7 +431,8 @@ func (c *client) observe(snapshot *telemetry.Snapshot) {
 		return
 	}
 	for _, link := range linkStats(c.node) {
-		if since, down := outages[link.Server]; down && link.Staleness < 0 { // a degraded server reports -1
+		// A degraded server has no watermark, so its Staleness is -1. If it is down too, report the outage's duration.
+		if since, down := outages[link.Server]; down && link.Staleness < 0 {
 			link.Staleness = time.Since(since)
 		}
 		snapshot.Links = append(snapshot.Links, telemetry.LinkSnapshot{

@@ -30,7 +30,7 @@ import (
 // All methods may be called from any goroutine.
 type Tagged[V any] struct {
 	core  taggedCore
-	clone *func(V) V // see Cache
+	clone *func(V) V // nil without Config.Clone; a pointer, because a Tagged must stay comparable
 }
 
 // taggedCore is a Tagged without its value type: see cacheCore.

@@ -24,12 +24,13 @@ import (
 
 // tagged implements taggedCore.
 type tagged struct {
-	items       cache // keyed by location: the generations of an item's tags, followed by its key
+	items       cache // each key is the generations of the item's tags (see Tagged), and then the user's key
 	generations cache
 	index       *tags.Index
 }
 
-// A tagRole is the part that a cache plays in a Tagged. Other caches have the zero value.
+// A tagRole says which of a Tagged's two inner caches a cache is: that of the items, or that of the tags' generations.
+// Other caches have the zero value.
 type tagRole struct {
 	generations bool
 	items       *tagged
@@ -89,18 +90,22 @@ func openTagged(owner *Client, config erasedConfig, tagsOf func(key string) []st
 	}
 	config.Prefix = index.Items.Prefix
 	if err := t.items.open(client, config, role); err != nil {
-		return nil, errors.Join(err, t.generations.close(context.Background())) // frees the name for a corrected call
+		// Close the first inner cache, or its name would stay taken when the user retries with a corrected config.
+		return nil, errors.Join(err, t.generations.close(context.Background()))
 	}
 	return t, nil
 }
 
-// openGenerations makes the cache of generations, and connects the index to it.
+// openGenerations makes the inner cache that holds each tag's generation, the random number that InvalidateTag
+// replaces. It connects t.index to that cache.
 func (t *tagged) openGenerations(client *client, notFound error) error {
 	c, index := &t.generations, t.index
 	config := Config[tags.Generation]{
 		Name: index.TagKeys.Cache, Prefix: index.TagKeys.Prefix, TTL: tags.GenerationTTL,
-		Codec:    Codec[tags.Generation]{Encode: tags.Generation.Encode, Decode: tags.Decode},
-		NotFound: notFound, // so that this cache's failures, which readers get, never match NotFound
+		Codec: Codec[tags.Generation]{Encode: tags.Generation.Encode, Decode: tags.Decode},
+		// A failure to read a tag reaches the item's reader. Setting NotFound keeps that failure from matching the
+		// user's Config.NotFound, which would mean that the item does not exist.
+		NotFound: notFound,
 	}
 	index.Renew = func(ctx context.Context, tagNames []string) error {
 		generations := make(map[string]erased.Value, len(tagNames))
@@ -108,14 +113,15 @@ func (t *tagged) openGenerations(client *client, notFound error) error {
 			generations[name] = erased.Of(new(tags.NewGeneration()))
 		}
 		err := c.setMany(ctx, generations, nil)
-		// ErrPending normally means that the node will delete the generations later, which invalidates the tags. After
-		// ctx has ended, it may cover only the announcement on a bus.
+		// If the write has failed with ErrPending, the node normally deletes the generations' keys later, which also
+		// invalidates the tags. Do not rely on that after ctx has ended, when only the bus message may be pending, or
+		// after a broken connection.
 		if err == nil || errors.Is(err, ErrClosed) ||
 			errors.Is(err, ErrPending) && ctx.Err() == nil && !send.ConnectionBroke(err) {
 			return err
 		}
-		// Deleting a generation invalidates its tag too. Unlike a write, a deletion works in a full Redis, and stays
-		// pending after ctx has ended.
+		// The write has failed, so delete the generations instead, which invalidates their tags too. Unlike a write, a
+		// deletion works in a full Redis, and stays pending after ctx has ended.
 		return c.deleteMany(ctx, tagNames)
 	}
 	if client.node.NoRedis {
@@ -135,7 +141,7 @@ func (t *tagged) events(ctx context.Context, buffer int) <-chan Event {
 }
 
 func (t *tagged) close(ctx context.Context) error {
-	// t.prefix() covers items and tags, so the first call tries to deliver the pending invalidations of both.
+	// t.prefix() covers items and tags, so the first shutDown tries to deliver the pending invalidations of both.
 	return errors.Join(t.items.shutDown(ctx, t.prefix()), t.generations.shutDown(ctx))
 }
 
@@ -173,7 +179,9 @@ func (t *tagged) get(
 func (t *tagged) getItem(
 	ctx context.Context, key string, load readthrough.Loader, o readthrough.Options,
 ) readthrough.Result {
-	if load != nil { // noted first, because read returns early if the tags cannot be read
+	// Record that the cache has a loader, for Health.Serving. Do it first, because read returns early if the tags
+	// cannot be read.
+	if load != nil {
 		t.items.member.entry.LoaderInfo.NoteGetFunc()
 	}
 	hit, answer := t.read(ctx, key, load, o)
@@ -312,7 +320,7 @@ func (t *tagged) beforeWrite(options []WriteOption, keys ...string) (time.Durati
 }
 
 func (t *tagged) maxTTL(location string, value erased.Value, override time.Duration) time.Duration {
-	entry, _ := t.items.reads.Expiry.Of(location, value) // the write reports the error
+	entry, _ := t.items.reads.Expiry.Of(location, value) // the write that follows reports the same error
 	return t.items.reads.Expiry.MaxRemote(entry, override)
 }
 

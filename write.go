@@ -80,7 +80,9 @@ func (c *cache) setMany(ctx context.Context, items map[string]erased.Value, opti
 				failures[i] = c.writeFailure("set", nil, background.Cause(ctx))
 				return
 			}
-			failures[i] = new(PanicError) // remains if the codec calls runtime.Goexit
+			// If the codec calls runtime.Goexit, set never returns. This error then keeps the key from counting as
+			// written.
+			failures[i] = new(PanicError)
 			failures[i] = c.set(ctx, keys[i], values[i], options)
 		})
 		return eachKeyError(keys, failures)
