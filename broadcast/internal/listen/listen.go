@@ -12,8 +12,9 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 )
 
-// State passes one topic's frames to a receiver, and reports disconnects and reconnects to it as gaps. Its methods may
-// be called from any goroutine.
+// State passes one topic's frames (batches of bus messages) to a receiver. At a disconnect it tells the receiver that
+// messages may be missing (it opens a gap), and after the reconnect it closes that gap. Its methods may be called from
+// any goroutine.
 type State struct {
 	// Ctx ends when the listener or its transport is closed.
 	Ctx     context.Context
@@ -22,12 +23,13 @@ type State struct {
 
 	mu       sync.Mutex // held while the receiver is called
 	receiver broadcast.Receiver
-	started  bool  // the topic has been live at least once
-	down     bool  // an open gap has been reported
+	started  bool  // the broker has delivered the topic at least once: see Flowing
+	down     bool  // the receiver has been told that delivery is interrupted (an open gap)
 	trouble  error // the last cause passed to CutOff
 }
 
-// New returns the state of a listener that is not live yet. The context transport ends when the transport is closed.
+// New returns the state of a listener whose topic the broker does not deliver yet. transport is a context that ends
+// when the transport is closed.
 func New(transport context.Context, receiver broadcast.Receiver) *State {
 	s := &State{receiver: receiver, outcome: make(chan error, 1)}
 	s.Ctx, s.stop = context.WithCancel(transport)
@@ -56,7 +58,7 @@ func (s *State) Await(ctx context.Context, why func() error) (err error) {
 	return err
 }
 
-// Status reports whether the topic has ever been live, and whether a gap is open.
+// Status reports whether the broker has ever delivered the topic, and whether delivery is interrupted (an open gap).
 func (s *State) Status() (started, down bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,8 +74,9 @@ func (s *State) Frame(data []byte) {
 	}
 }
 
-// Flowing records that the broker delivers the topic's frames. The first call lets Await return. A later call closes an
-// open gap with the given reason. [broadcast.Trimmed] is reported even if no gap is open.
+// Flowing records that the broker delivers the topic's frames. The first call only lets Await return. A later call
+// tells the receiver that an interruption (an open gap) has ended, with the given reason. With [broadcast.Trimmed],
+// which means that messages were lost, a later call tells the receiver even without an interruption.
 func (s *State) Flowing(reason broadcast.Reason) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -150,7 +150,7 @@ func (l *SizeLimit) Learn(bytes int, ttl time.Duration) {
 	l.learned.Store(&learnedSize{bytes, time.Now().Add(ttl)})
 }
 
-// Bytes returns the size of the largest frame, or 0 if it is not known.
+// Bytes returns the limit that Learn has set, or 0 if there is none or it has expired.
 func (l *SizeLimit) Bytes() int {
 	if learned := l.learned.Load(); learned != nil && time.Now().Before(learned.until) {
 		return learned.bytes
