@@ -42,7 +42,7 @@ var (
 type answer struct {
 	view
 	err    error
-	unread bool // tryFetch has not checked that the topic is readable
+	unread bool // tryFetch has not tested the permission to read the topic
 }
 
 // inspect asks the cluster for each topic's ID, leader, and start and end offsets.
@@ -124,8 +124,8 @@ func identify(ctx context.Context, client kmsg.Requestor, topics []string, answe
 	}
 }
 
-// listOffsets asks for the start or end offset, as at selects, and passes each result to note. It skips the topics
-// whose answer already has an error.
+// listOffsets asks for each topic's start offset (at is fromStart) or end offset (fromEnd). The callback note copies
+// each result into the topic's answer. listOffsets skips the topics whose answer already has an error.
 func listOffsets(
 	ctx context.Context, client kmsg.Requestor, answers map[string]answer, at int64,
 	note func(*answer, kmsg.ListOffsetsResponseTopicPartition),

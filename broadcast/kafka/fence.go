@@ -16,8 +16,8 @@ var (
 	errMoved     = errors.New("the position was reset")
 )
 
-// maxEpochs is how many leader epochs a listener records between two fences. If the list is full, the fence cannot
-// check every epoch for log truncation, so it reports a gap.
+// maxEpochs is how many Kafka leader epochs a listener records between two fences. If the list is full, the fence
+// cannot check every epoch for log truncation, so it tells the receiver that records were lost.
 const maxEpochs = 8
 
 // fencing holds the fields of a listener that only Fence needs.
@@ -65,7 +65,8 @@ func (t *transport) Fence(ctx context.Context, topic string) error {
 }
 
 // steady calls do under the subscriber's lock, so that the polling goroutine cannot change the listener meanwhile. It
-// fails instead if the listener is closed or disconnected, or if its position was reset after the snapshot before.
+// fails instead if the listener is closed or disconnected, or if its read offset was reset since the snapshot in
+// before.
 func (l *listener) steady(before standing, do func() error) error {
 	l.subscriber.mu.Lock()
 	defer l.subscriber.mu.Unlock()
@@ -131,7 +132,7 @@ func (l *listener) checkLog(end int64, before standing) error {
 	case l.isOther(l.leader.id):
 		l.subscriber.amiss.Give()
 		return errRecreated
-	case end < before.next: // report the truncation now: the log may grow again before the next periodic check
+	case end < before.next: // report the truncation at once: new records could refill the log and hide it
 		l.lose()
 		l.moveTo(end)
 		l.subscriber.wake(nil)

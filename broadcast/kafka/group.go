@@ -9,7 +9,7 @@ import (
 
 const (
 	commitPeriod = 5 * time.Second // how often the offsets are committed to the consumer group
-	leaveTimeout = time.Second     // limits Close's wait: leaving waits for a pending join, up to a minute
+	leaveTimeout = time.Second     // limits Close's wait to leave the group, which can take a minute during a join
 )
 
 // showLag keeps this node in the consumer group Options.Group and commits its offsets, so that monitoring tools show

@@ -17,13 +17,13 @@ import (
 // health uses franz-go's hooks to track whether the brokers respond to one kind of request, Fetch or Produce. The hooks
 // are needed because franz-go reconnects and retries without returning an error.
 type health struct {
-	key    int16  // the Kafka API key of the tracked requests
-	onLoss func() // called when the tracked requests start to fail; it must not block
+	key    int16  // the Kafka API key of the monitored requests: Fetch or Produce
+	onLoss func() // called when the monitored requests start to fail; it must not block
 	known  *atomic.Bool
 	topics sync.Map // topic → the *kgo.Client that uses it
 
 	mu      sync.Mutex
-	broken  chan struct{} // closed while the tracked requests fail
+	broken  chan struct{} // closed while the monitored requests fail
 	cause   error         // the error of the latest failure
 	lost    time.Time     // when a request last failed
 	good    time.Time     // when a request last got a response
@@ -129,8 +129,8 @@ func (h *health) isBroken() bool {
 	}
 }
 
-// state returns a channel that is closed when the tracked requests fail. The channel is already closed if they are
-// failing now. cause is the error of the latest failure.
+// state returns a channel that is closed when the monitored requests (Fetch or Produce) fail. The channel is already
+// closed if they are failing. cause is the error of the latest failure.
 func (h *health) state() (broken <-chan struct{}, cause error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -152,7 +152,7 @@ func (h *health) impatient(ctx context.Context) (context.Context, context.Cancel
 	}
 }
 
-// lastLoss returns when a tracked request last failed.
+// lastLoss returns when a monitored request (Fetch or Produce) last failed.
 func (h *health) lastLoss() time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()

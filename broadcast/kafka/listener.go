@@ -19,17 +19,17 @@ type listener struct {
 	receiver   broadcast.Receiver
 
 	next  atomic.Int64 // the position: the offset of the next record to deliver
-	moves atomic.Int64 // counts resets of the position, so that checks that began before a reset are discarded
+	moves atomic.Int64 // counts resets of next, so that offset checks from before a reset are discarded
 
 	id        [16]byte  // the ID of the Kafka topic; noID if the brokers have no topic IDs
-	epoch     int32     // the leader epoch in which the start offset was looked up, or -1
+	epoch     int32     // the leader epoch in which Listen looked up the first value of next, or -1
 	assigned  bool      // the partition is assigned to the client; false makes assign seek to the position
 	disturbed bool      // the client has returned a fetch error, and may have stopped consuming
 	down      bool      // the receiver has been told that delivery is interrupted (an open gap)
 	lost      time.Time // when delivery last failed
-	target    int64     // the end offset to reach before the open gap can close; -1 while unknown
-	asked     time.Time // when the request that returned target began
-	stalled   int64     // the position at which a check first found unread records, to detect a stall
+	target    int64     // after an outage, the offset at which the listener has caught up; -1 while unknown
+	asked     time.Time // when the request for the end offset in target began
+	stalled   int64     // the value of next when a check first found unread records, to detect a stall
 	since     time.Time // when stalled was recorded; zero if the listener has caught up
 
 	fencing
@@ -55,7 +55,7 @@ var noID [16]byte
 func (l *listener) isOther(id [16]byte) bool { return id != l.id && id != noID && l.id != noID }
 
 // judge compares the listener's position with the topic's ID and offsets in v. next is the position from before the
-// request for v: the current position may have passed v.end without any truncation.
+// request for v. The current position cannot reveal a truncation, because newer records may have moved it past v.end.
 func (l *listener) judge(v view, next int64, now time.Time) verdict {
 	current := l.next.Load()
 	switch {
@@ -83,14 +83,14 @@ func (l *listener) standing() standing {
 	return standing{moves: moves, next: l.next.Load()}
 }
 
-// apply acts on the result of inspect: it reports lost records, and resets the position if necessary. before is the
-// listener's position at the time began, when the inspection started.
+// apply acts on the topic's ID and offsets in a: it reports lost records, and resets the position if necessary. began
+// is when inspect was called to get them, and before is the listener's position at that time.
 func (l *listener) apply(a answer, before standing, began time.Time) {
 	if before.moves != l.moves.Load() {
 		return // the position was reset during the inspection, so the result is out of date
 	}
 	if a.err != nil {
-		l.cutOff(began) // the topic is unavailable, so report an open gap
+		l.cutOff(began) // the topic is unavailable, so tell the receiver that delivery is interrupted
 		return
 	}
 	switch l.judge(a.view, before.next, began) {
@@ -165,7 +165,8 @@ func (l *listener) take(r *kgo.Record) {
 	}
 }
 
-// lose tells the receiver that records were lost before the next record. That report also closes an open gap.
+// lose tells the receiver that records were lost before the next record. That report also ends an interruption that
+// cutOff has reported.
 func (l *listener) lose() {
 	l.down, l.target = false, -1
 	l.receiver.Gap(broadcast.Gap{Reason: broadcast.Trimmed})
@@ -181,8 +182,8 @@ func (l *listener) cutOff(now time.Time) {
 	l.interrupt(errDown)
 }
 
-// resume closes the open gap with [broadcast.Resumed], once the listener has read all records from the outage and
-// fetches succeed again.
+// resume tells the receiver that an interruption has ended without a loss ([broadcast.Resumed]). It does nothing until
+// the listener has read all records from the outage and fetches succeed again.
 func (l *listener) resume() {
 	if l.down && l.target >= 0 && l.next.Load() >= l.target && l.subscriber.health.allSince(l.asked) {
 		l.down, l.target = false, -1

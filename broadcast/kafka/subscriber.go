@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	inspectPeriod = 5 * time.Second        // between checks of the topics' IDs and offsets
-	inspectSoon   = 200 * time.Millisecond // the same, while a listener is disconnected or has had an error
-	stuckAfter    = 5 * time.Second        // a topic with unread records is reassigned after this long a stall
+	inspectPeriod = 5 * time.Second        // the time between checks of the topics' IDs and offsets
+	inspectSoon   = 200 * time.Millisecond // replaces inspectPeriod while a listener is down or has had an error
+	stuckAfter    = 5 * time.Second        // a listener that gets none of its unread records this long is restarted
 )
 
 // subscriber consumes all topics with one franz-go client, and runs two goroutines. run polls the client and updates
@@ -156,7 +156,7 @@ func (s *subscriber) cutOffAll(at time.Time) {
 	s.amiss.Give()
 }
 
-// settle closes the open gap of each listener that has caught up, and wakes the waiting Fence calls.
+// settle reports the end of an outage for each listener that has caught up, and wakes the waiting Fence calls.
 func (s *subscriber) settle() {
 	unsettled := false
 	for _, l := range s.listeners {

@@ -73,9 +73,9 @@ func (t *transport) connect() error {
 	t.subscriber = newSubscriber(t)
 	consuming := []kgo.Opt{
 		kgo.FetchMaxWait(fetchWait),
-		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // an offset out of range must be reported as a gap, not reset
+		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // resetting an invalid offset would hide lost records
 		kgo.KeepControlRecords(),                    // skipped transaction markers would look like lost offsets
-		kgo.KeepRetryableFetchErrors(),              // nothing is read during retries, so they must open a gap
+		kgo.KeepRetryableFetchErrors(),              // nothing is read during retries, so the receiver must be told
 		kgo.WithHooks(t.subscriber.health),
 	}
 	var err error
