@@ -54,7 +54,7 @@ type link struct {
 	jetStream func() (jetstream.JetStream, error)
 	since     time.Time
 	reconnect sync.Once
-	deaf      atomic.Pointer[error] // set if the server has denied the inbox subscription, which gets all replies
+	deaf      atomic.Pointer[error] // set if the server has denied the subscription for replies to requests
 }
 
 func newClient(options nats.Options) *client {
@@ -259,7 +259,7 @@ func (l *link) confirm(ctx context.Context, operation, subject string, perform f
 	}
 	after := l.conn.LastError()
 	switch {
-	case after == before || after == nil: //nolint:errorlint // whether it is the same error, not of the same kind
+	case after == before || after == nil: //nolint:errorlint // tests for the very same error value
 		return nil
 	case errors.Is(after, nats.ErrMaxSubscriptionsExceeded):
 		return fullError(after)

@@ -37,8 +37,8 @@ func New(options Options) (broadcast.Transport, error) {
 
 // Capabilities implements [broadcast.Transport].
 func (t *core) Capabilities() broadcast.Capabilities {
-	// Signals is false, because a cluster can lose messages between its servers without reporting it. The bus's
-	// sequence numbers detect that loss.
+	// Capabilities.Signals stays false: it promises that every loss is reported, but a cluster can lose messages
+	// between its servers unnoticed. The bus's sequence numbers detect that loss.
 	return broadcast.Capabilities{System: "nats", Address: t.address, Ordered: true}
 }
 
@@ -61,8 +61,8 @@ func tooLarge(frame broadcast.Frame, setting string, limit int64) error {
 }
 
 // Listen implements [broadcast.Transport]. It returns when the connected server has accepted the subscription. The
-// other servers of a cluster learn of the subscription a moment later. The bus detects the messages that they did not
-// forward until then.
+// other servers of a cluster learn of the subscription a moment later, and forward no messages until then. The bus's
+// sequence numbers detect that loss.
 func (t *core) Listen(ctx context.Context, topic string, receiver broadcast.Receiver) (broadcast.Listener, error) {
 	return t.listen(ctx, t.prefix+encode(topic), receiver, subscribe)
 }

@@ -65,7 +65,7 @@ func (s *session) fence(ctx context.Context) error {
 		return err
 	}
 	return s.whileReading(func() {
-		// If the topic's last message is newer than the last delivery, the position has passed an undelivered message.
+		// If the topic's last stored message is newer than the last delivered one, the reader has skipped it.
 		if last.Time.After(r.time) {
 			s.lose()
 		}
@@ -73,8 +73,8 @@ func (s *session) fence(ctx context.Context) error {
 	})
 }
 
-// whileReading calls do under the reader's lock. It fails instead if the session has ended, or delivery is interrupted
-// (an open gap).
+// whileReading calls do under the reader's lock. It fails instead if the session's JetStream consumer has ended, or
+// delivery is interrupted.
 func (s *session) whileReading(do func()) error {
 	s.reader.mu.Lock()
 	defer s.reader.mu.Unlock()

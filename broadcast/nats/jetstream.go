@@ -21,7 +21,7 @@ import (
 type stored struct {
 	*client
 	options JetStreamOptions
-	copies  atomic.Bool        // the stream is a mirror, or has sources
+	copies  atomic.Bool        // the stream copies other streams (a JetStream mirror, or sources)
 	maxSize plumbing.SizeLimit // the stream's max_msg_size, cached after the stream has refused a message
 
 	sessions sync.Map // subject → its current *session, which Fence looks up
@@ -63,8 +63,8 @@ func NewJetStream(options JetStreamOptions) (broadcast.Transport, error) {
 
 // Capabilities implements [broadcast.Transport].
 func (t *stored) Capabilities() broadcast.Capabilities {
-	// Signals is false, because a stream can remove a message that a connected node has not read, without reporting it.
-	// The bus's sequence numbers detect that loss.
+	// Capabilities.Signals stays false: it promises that every loss is reported, but a stream can remove a message that
+	// a connected node has not read. The bus's sequence numbers detect that loss.
 	return broadcast.Capabilities{System: "nats", Address: t.address, Ordered: true, Replay: true, Echo: true}
 }
 
@@ -200,7 +200,8 @@ func (t *stored) Send(ctx context.Context, frame broadcast.Frame) error {
 			return tooLarge(frame, "the stream's max_msg_size", int64(info.Config.MaxMsgSize))
 		}
 	case err == nil && ack.Stream != t.options.Stream && !t.copies.Load():
-		// Another stream has stored the message. Check that the configured stream is a mirror or has sources.
+		// Another stream has stored the message. That is an error, unless the configured stream copies other streams (a
+		// JetStream mirror, or sources).
 		_, err = t.find(ctx, link, subject)
 		t.copies.Store(err == nil)
 	}
@@ -213,7 +214,7 @@ const maxSizeTTL = 5 * time.Second
 
 // FrameLimit implements [broadcast.Limiter].
 func (t *stored) FrameLimit(topic string) int {
-	// A cached max_msg_size is the lower limit, because the stream has refused a message that passed max_payload.
+	// A cached max_msg_size is the smaller of the two limits: the stream has refused a message that fit max_payload.
 	return cmp.Or(t.maxSize.Bytes(), t.client.FrameLimit(topic))
 }
 

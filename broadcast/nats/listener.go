@@ -37,7 +37,7 @@ func (l *listener) run(serve func(*listener, *link) error) {
 		if err == nil {
 			err = serve(l, link)
 		}
-		flowed := l.CutOff(err) // report the outage first: release blocks during a connection attempt
+		flowed := l.CutOff(err) // report the outage before l.release, which blocks while nats.go reconnects
 		if l.release != nil {
 			l.release()
 			l.release = nil

@@ -36,14 +36,14 @@ var (
 	errSilent = errors.New("natsbus: the consumer has fallen silent")
 )
 
-// reader holds a topic's position in the stream across reconnects. Each session creates a new ephemeral push consumer.
-// That consumer starts at the last message that was read, and the reader compares the two. A mismatch shows that the
+// reader holds a topic's position in the stream across reconnects. After each reconnect, a new ephemeral push consumer
+// starts at the last message that was read, so that message should arrive again. If another message arrives first, the
 // stream has lost or replaced messages meanwhile.
 type reader struct {
 	transport *stored
 
-	mu   sync.Mutex // guards the fields below, and the mutable fields of the sessions
-	next uint64     // the position: the topic is read below this stream sequence number; 0 at first
+	mu   sync.Mutex // guards the fields below, and the mutable fields of this reader's sessions
+	next uint64     // the position: the first stream sequence number not read yet; 0 before the first consumer
 	last uint64     // the sequence number of the message read last; 0 if there is none
 	time time.Time  // the last read message's timestamp; before any, that of the stream's last message
 	made time.Time  // the stream's creation time, which reveals a recreated stream
@@ -64,7 +64,7 @@ type session struct {
 	ready  chan struct{} // closed when the consumer's setup has ended; deliveries wait until then
 	broken chan error
 
-	copied   bool              // the stream is a mirror, or has sources
+	copied   bool              // the stream copies other streams, so it may lag and Fence fails
 	progress background.Signal // wakes the Fence call that waits for the reader to advance
 
 	// The reader's lock guards these fields.
@@ -73,7 +73,7 @@ type session struct {
 	verify    bool   // the first delivery must repeat the last message that the reader has read
 	delivered uint64 // how many messages this consumer has delivered
 	waiting   uint64 // how many messages that were pending at the consumer's creation have not arrived
-	end       uint64 // the highest stream sequence number that an initially pending message can have
+	end       uint64 // the stream's last sequence number just after the consumer's creation
 }
 
 // serve runs one session: it creates a push consumer at the reader's position, and delivers the consumer's messages. It
@@ -136,7 +136,7 @@ func (s *session) owns(subject string) bool {
 }
 
 // place returns the stream sequence number at which a new consumer starts. It first checks the reader's position
-// against the stream's state, and records a loss if the stream no longer has all unread messages.
+// against the stream's state, and sets reader.lost if the stream no longer has all unread messages.
 func (s *session) place(info *jetstream.StreamInfo) uint64 {
 	r := s.reader
 	r.mu.Lock()
@@ -256,9 +256,9 @@ func (s *session) deliver(m *nats.Msg) error {
 	}
 	s.delivered++
 	r, seq := s.reader, about.Sequence.Stream
-	// Messages were lost in two cases. If the first delivery is not the last message read, the stream was truncated and
-	// has grown again. If a newer message arrives while initially pending messages are outstanding, the stream has
-	// removed one of them.
+	// Messages were lost in two cases. If the consumer should first repeat the last message read but delivers another,
+	// the stream was truncated and has grown again. If a new message arrives before all messages that were pending at
+	// the consumer's creation, the stream has removed one of those.
 	if s.verify && (seq != r.last || !about.Timestamp.Equal(r.time)) || s.waiting > 0 && seq > s.end {
 		s.waiting, r.next = 0, min(r.next, seq)
 		s.lose()
@@ -291,7 +291,8 @@ func (s *session) heartbeat(m *nats.Msg) error {
 	if passed, err := strconv.ParseUint(m.Header.Get(headerStream), 10, 64); err == nil {
 		s.reader.next = max(s.reader.next, passed+1)
 	}
-	// The consumer is idle although initially pending messages have not arrived, so the stream has removed them.
+	// The consumer is idle, but messages that were pending at its creation have not arrived. So the stream has removed
+	// them.
 	if s.waiting > 0 && m.Header.Get(headerStalled) == "" {
 		s.waiting = 0
 		s.lose()

@@ -47,7 +47,7 @@ func (t *stored) find(ctx context.Context, link *link, subject string) (info *je
 }
 
 // check returns an error, with its remedy, if the stream would not store and acknowledge the subject's messages. A
-// mirror, or a stream with sources, need not own the subject.
+// stream that copies other streams (a JetStream mirror, or sources) need not own the subject.
 func (t *stored) check(config jetstream.StreamConfig, subject string) error {
 	owns := slices.ContainsFunc(config.Subjects, func(pattern string) bool { return matches(pattern, subject) })
 	var remedy string
