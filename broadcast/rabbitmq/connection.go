@@ -21,7 +21,7 @@ import (
 
 const (
 	dialTimeout  = 5 * time.Second // for the TCP dial to one broker, and again for the TLS and AMQP handshakes
-	maxLate      = 3               // how many times a timeout may double while the broker is slow
+	maxLate      = 3               // how many times the timeout for a handshake or a confirm may double
 	closeTimeout = 2 * time.Second // for closing an AMQP connection gracefully
 )
 

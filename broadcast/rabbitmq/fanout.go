@@ -24,7 +24,7 @@ type fanout struct {
 	options   FanoutOptions
 	publisher *publisher
 	changed   background.Signal     // wakes the consuming goroutine to add, remove or check bindings
-	inbox     atomic.Pointer[inbox] // the exchange that routes marker messages to the current queue
+	inbox     atomic.Pointer[inbox] // the exchange through which this node sends marker messages to itself
 	eviction  eviction
 
 	mu        sync.RWMutex
@@ -52,13 +52,13 @@ type fanoutListener struct {
 	fence     atomic.Pointer[fence] // the running Fence call, or nil
 
 	mu      sync.Mutex
-	sent    uint64    // the number of this node's last message on the topic that the broker has confirmed
-	echoed  uint64    // own messages up to this number have come back, or were sent before the binding
-	check   bool      // a check is due that the last confirmed message has come back
+	sent    uint64    // the serial number of this node's last confirmed message on the topic
+	echoed  uint64    // this node's messages up to this number have come back, or predate the binding
+	check   bool      // it is time to test the binding: the message numbered sent must come back
 	due     time.Time // the earliest time for the next check of the binding
-	awaited uint64    // an own message that is not in the queue, so it is in transit or was never routed
+	awaited uint64    // the number of this node's message that is still missing although the queue is empty
 	asked   time.Time // when awaited was set
-	lost    bool      // an own message has not come back, so the topic must be bound again
+	lost    bool      // a message of this node has not come back, so the queue must be bound again
 }
 
 // NewFanout returns a transport on fanout exchanges, with one queue for each node. It delivers at least once and in
@@ -107,8 +107,9 @@ func (t *fanout) newQueueName() string {
 
 // Capabilities implements [broadcast.Transport].
 func (t *fanout) Capabilities() broadcast.Capabilities {
-	// Signals is false, because a queue can lose messages without a report: by overflow, by a broker policy, or when a
-	// broker of the cluster fails. The bus's sequence numbers detect that loss.
+	// Capabilities.Signals stays false: it promises that every loss is reported. But a queue can lose messages
+	// unnoticed: by overflow, by a broker policy, or when a broker of the cluster fails. The bus's sequence numbers
+	// detect that loss.
 	return broadcast.Capabilities{System: "rabbitmq", Address: t.options.address(), Ordered: true, Replay: true, Echo: true, MaxFrame: maxFrame}
 }
 
@@ -240,16 +241,16 @@ func (l *fanoutListener) overdue() (number uint64, ok bool) {
 	return l.sent, ok
 }
 
-// await starts the timeout for an own message that has not come back although the queue is empty. Either the message is
-// in transit, or the binding is gone.
+// await starts the timeout for a message that this node has published, and that has not come back although the queue is
+// empty. Either the message is in transit, or the queue's binding to the topic is gone.
 func (l *fanoutListener) await(number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.awaited, l.asked = number, time.Now()
 }
 
-// verify marks the binding as lost if the own message passed to await has not come back within echoTimeout. The session
-// calls it periodically.
+// verify marks the queue's binding to the topic as lost if the message passed to await has not come back within
+// echoTimeout. session.verifyEchoes calls it periodically.
 func (l *fanoutListener) verify() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -25,12 +25,12 @@ import (
 // every suffix of its name. A probe is a marker message that the roster routes to the queues with given suffixes. The
 // nacked probes reveal the name, one character at a time: see fanout_search.go.
 
-// nameStart is prepended to a queue's name in the roster exchange, so that a search knows when it has found the whole
-// name. No queue name contains it.
+// nameStart marks the beginning of a queue's name. The search for a queue that nacks messages discovers the name from
+// its end, and is complete when it reaches nameStart. No queue name contains it.
 const nameStart = "/"
 
-// A probe routes a marker message through the roster exchange, to the queues whose names end in one of the suffixes. A
-// nack shows that one of those queues rejects messages.
+// A probe is a test message that the roster exchange (see the top of this file) routes to the queues whose names end in
+// one of the suffixes. A nack shows that one of those queues rejects messages.
 type probe struct {
 	roster   string
 	suffixes amqp.Table
@@ -56,8 +56,9 @@ func suffixHeaders(suffixes []string) amqp.Table {
 	return headers
 }
 
-// enroll binds the node's queue to the roster exchange, under every suffix of the queue's name. It must run before the
-// queue is bound to a topic, or the queue could nack messages while publishers cannot find it.
+// enroll binds the node's queue to the roster exchange, under every suffix of the queue's name. Publishers use those
+// bindings to find and delete a queue that nacks their messages. So enroll must run before the queue is bound to a
+// topic.
 func (s *session) enroll() error {
 	name := s.rosterName(s.queue)
 	suffixes := make([]string, len(name))

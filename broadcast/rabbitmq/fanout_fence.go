@@ -16,7 +16,7 @@ var (
 	errNotReading = errors.New("rabbitmq: no fence while the topic is not being read: the connection is down, or the node is catching up")
 	errUnbound    = errors.New("rabbitmq: a message of this node has not come back: its binding was deleted, or its queue has dropped messages")
 	errNoQueue    = errors.New("rabbitmq: the queue of the node is missing")
-	errArrived    = errors.New("rabbitmq: the mark has arrived") // the cancellation cause that signals success
+	errArrived    = errors.New("rabbitmq: the mark has arrived") // cancels Fence's context to signal success
 )
 
 // inbox is an exchange that routes only to this node's queue, for marker messages. It has the queue's name, so it needs
@@ -92,8 +92,8 @@ func (l *fanoutListener) takeMark(id string) {
 	_, down := l.Status()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// The marker bypasses the topic's exchange, so it does not prove that the binding exists. Check that this node's
-	// own earlier messages on the topic have come back.
+	// The fence's marker message bypasses the topic's exchange, so its arrival does not prove that the queue is still
+	// bound to the topic. Check that this node's own earlier messages on the topic have come back.
 	l.judgeLocked(f.sent)
 	switch {
 	case down:

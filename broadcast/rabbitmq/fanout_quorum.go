@@ -14,7 +14,7 @@ import (
 // RabbitMQ 4 keeps the queue bound, and nacks every message to its exchanges. A quorum queue works while a majority of
 // its replicas run. AMQP does not tell a client whether there is a cluster, so the broker's version decides.
 
-// needsQuorum reports whether the queue of a node must be a quorum queue on this broker.
+// needsQuorum reports whether the broker is RabbitMQ 4 or later, where a node gets a quorum queue by default.
 func (c *connection) needsQuorum() bool {
 	version, _ := c.Properties["version"].(string)
 	digits, _, _ := strings.Cut(version, ".")
@@ -22,8 +22,8 @@ func (c *connection) needsQuorum() bool {
 	return c.Properties["product"] == "RabbitMQ" && major >= 4
 }
 
-// endMarkPeriod is the interval at which an endMark's marker message is published again, because a full queue may drop
-// it.
+// endMarkPeriod is how often a node repeats the message that shows when it has caught up (see endMark). A full queue
+// may drop that message.
 const endMarkPeriod = time.Second
 
 // An endMark is a marker message that a node publishes to its own queue after a reconnect, if the queue's length is

@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// nameAlphabet has every character that can occur in a queue's name in the roster. nameStart must be last: bisect picks
-// the last character if no probe is nacked, and nameStart then ends the search.
+// nameAlphabet has every character that a search must try to discover a queue's name. nameStart must be last: bisect
+// picks the last character if no probe is nacked, and nameStart then ends the search.
 const nameAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789abcdefghijklmnopqrstuvwxyz-_.:%~" + nameStart
 
 // A search finds and deletes the queues that make the broker nack messages. It discovers each name one character at a
@@ -18,8 +18,9 @@ type search struct {
 	evict   func(name string) error
 }
 
-// run finds and deletes one nacking queue, and then all others in parallel. Pods that die together have similar names,
-// so the first name saves most probes for the others. like is a guess at the first name.
+// run finds and deletes one queue that nacks messages, and then all others in parallel. Pods that die together have
+// similar queue names, so the first name serves as a guess that saves most probes for the others. like is the guess for
+// the first name.
 func (s search) run(like string) {
 	endings := extensions("")
 	// Shuffle, so that concurrent publishers start with different queues.

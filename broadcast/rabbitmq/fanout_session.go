@@ -27,8 +27,8 @@ type session struct {
 	channel *amqp.Channel
 
 	waiting   int      // how many messages that were queued at the session's start have not arrived
-	uncounted bool     // the queue's length at the start is unknown, and delivery may not have begun
-	end       *endMark // the marker message whose arrival clears uncounted
+	uncounted bool     // the queue's length is unknown, and it may still deliver to the previous connection
+	end       *endMark // while uncounted, the message whose arrival shows that the node has caught up
 	again     bool     // a binding has failed and must be tried again
 }
 
@@ -44,8 +44,8 @@ func (t *fanout) serve(up func()) error {
 	if err := s.claimQueue(); err != nil {
 		return err
 	}
-	// Start the consumer before binding, because Listen returns as soon as its topic is bound. Bind before deliver, so
-	// that a topic whose binding was lost reports its gap before any message.
+	// Start the consumer before binding, because Listen returns as soon as its topic is bound. Bind before calling
+	// deliver, so that a listener whose binding was deleted learns of the lost messages before it gets newer ones.
 	deliveries, err := s.consume()
 	if hasCode(err, amqp.InternalError) {
 		s.abandonQueue()
@@ -78,9 +78,9 @@ func (s *session) claimQueue() error {
 			return fmt.Errorf("rabbitmq: declare the queue of the node: %w", rejection(err))
 		}
 	}
-	// Skip the roster in two cases. A classic queue never nacks when it is full, because no policy overrides its
-	// drop-head. A queue with topic bindings is already in the roster, and a reconnect must not wait for the cluster's
-	// metadata store.
+	// The roster exchange lets publishers find a queue that nacks their messages. Skip it in two cases. A classic queue
+	// never nacks when it is full, because no policy overrides its drop-head. A queue with topic bindings is already
+	// bound to the roster, and binding again would make a reconnect wait for the cluster's metadata store.
 	if !s.quorum || len(s.bound) > 0 {
 		return nil
 	}
@@ -230,7 +230,7 @@ func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 			s.verifyEchoes()
 			rebind.Reset(rebindDelay)
 		case <-quiet.C:
-			if s.waiting > 0 { // the counted messages may never arrive, if a limit has dropped them
+			if s.waiting > 0 { // the messages counted at the start never arrive if the queue has dropped them
 				queue, err := s.inspect()
 				if err != nil {
 					return err
@@ -272,7 +272,8 @@ func (s *session) ended(closes <-chan *amqp.Error) error {
 	return lossOf(closes)
 }
 
-// take passes one delivery to its topic's listener, and records its ID for loss detection.
+// take passes one delivery to its topic's listener, and records its message ID. After a reconnect, the redelivery of
+// that ID proves that the queue has dropped nothing.
 func (s *session) take(d amqp.Delivery) {
 	if s.last = d.MessageId; s.last == s.missing {
 		s.missing = ""

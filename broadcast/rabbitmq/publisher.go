@@ -34,9 +34,9 @@ type publisher struct {
 	target    target
 	id        string // the random prefix of this node's message IDs
 	number    atomic.Uint64
-	limit     plumbing.SizeLimit // the broker's max_message_size; 0 until the broker has refused a message
+	limit     plumbing.SizeLimit // the broker's max_message_size; known for a minute after an oversized message
 	wary      atomic.Bool        // the broker has closed a channel for a missing permission
-	stalls    atomic.Int32       // how often the next connection doubles stallTimeout
+	stalls    atomic.Int32       // how many times the next connection doubles stallTimeout
 }
 
 // target is the part of publishing that differs between the fanout and the streams transport.
@@ -56,9 +56,9 @@ type publication struct {
 	ctx     context.Context // the context of the caller that waits for the confirm
 	topic   string
 	data    []byte
-	mark    string // the message ID of a marker message; empty for an ordinary message
-	inbox   *inbox // if set, the marker goes to this node's own queue, not to the topic's exchange
-	probe   *probe // if set, the marker goes to the roster exchange, not to the topic's exchange
+	mark    string // the ID of a marker message (see markType); empty for an ordinary message
+	inbox   *inbox // if set, the message goes to this node's own queue, not to the topic's exchange
+	probe   *probe // if set, the message tests which queues nack, and bypasses the topic's exchange
 	number  uint64
 	nowhere bool // the broker has returned the message as unroutable
 	outcome chan error
@@ -73,7 +73,7 @@ type link struct {
 	blocked   atomic.Pointer[string] // the reason of the broker's connection.blocked, such as an alarm; or nil
 	silence   *silence
 
-	inbox *inbox // the marker exchange that was declared last; only the goroutine of write uses it
+	inbox *inbox // the last declared exchange to this node's own queue; only the goroutine of write uses it
 
 	lost  chan struct{} // closed when the channel or the connection has closed
 	cause error         // why the channel has closed; set before lost is closed
@@ -224,7 +224,7 @@ func (l *link) publish(request *publication) {
 	key := ""
 	if request.inbox != nil {
 		key = l.publisher.target.exchange(request.topic)
-		message.DeliveryMode = amqp.Transient // the broker need not write a marker to disk
+		message.DeliveryMode = amqp.Transient // the broker need not write a fence's message to disk
 	}
 	if request.probe != nil {
 		message.Headers, message.DeliveryMode = request.probe.suffixes, amqp.Transient
@@ -256,7 +256,7 @@ func (l *link) prepare(request *publication) error {
 		return l.prepareInbox(request.inbox)
 	}
 	if request.probe != nil {
-		return nil // evictAll has already declared the roster exchange
+		return nil // evictAll has already declared the exchange for probes
 	}
 	topic := request.topic
 	l.mu.Lock()

@@ -54,7 +54,8 @@ func (s *silence) answer(exchange string) {
 	s.since = time.Now()
 }
 
-// stalled reports whether the wait for a confirm has exceeded its timeout, and how often that timeout was doubled.
+// stalled reports whether the wait for a confirm has exceeded its timeout, which is stallTimeout doubled doublings
+// times.
 func (s *silence) stalled() (doublings int32, stalled bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -34,7 +34,7 @@ type streamListener struct {
 	topic     string
 
 	// Only the goroutine of run uses these fields.
-	lossy    bool   // messages may be lost before the next delivery, which must report a gap
+	lossy    bool   // messages may have been lost, and the next delivery must tell the receiver
 	placed   bool   // position and identity are set, so a new consumer can resume there
 	position int64  // the offset of the last message read
 	identity string // the ID of the last message read; another ID at its offset reveals a recreated stream
@@ -65,15 +65,17 @@ func (l *streamListener) read(up func()) error {
 	defer channel.Close()
 	deliveries, err := l.consume(channel)
 	if err != nil {
-		// Other refusals are temporary. For example, a stream that is being created has no replica to read from yet.
+		// Only AccessRefused is permanent. A stream that is being created, for example, refuses consumers until it has
+		// a replica.
 		if hasCode(err, amqp.AccessRefused) {
 			err = rejection(err)
 		}
 		return fmt.Errorf("rabbitmq: consume the stream of topic %q: %w", l.topic, err)
 	}
 	mark := rand.Text()
-	// Publish the marker on the publisher's connection. During a memory or disk alarm, the broker stops reading from
-	// connections that publish. It would then get no acknowledgements from this consumer, and stop delivering.
+	// Publish the marker message on the publisher's connection, not on this one. During a memory or disk alarm, the
+	// broker stops reading from connections that publish. It would then get no acknowledgements from this consumer, and
+	// stop delivering.
 	ctx, cancel := context.WithCancel(l.Ctx)
 	defer cancel()
 	sent := make(chan error, 1)
