@@ -82,8 +82,8 @@ func newStore(maxBytes int64) (dial func() (net.Conn, error)) {
 	}
 }
 
-// A connection returns its store from RemoteAddr. That is how a client finds the store, to exempt a mirror's keys from
-// eviction.
+// A connection leads to the in-process store, and returns that store from RemoteAddr. That is how a client finds the
+// store, to exempt a mirror's keys from eviction.
 type connection struct {
 	net.Conn
 	store node.EmbeddedStore

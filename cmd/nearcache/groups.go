@@ -15,15 +15,15 @@ import (
 type group struct {
 	prefix  string
 	changes uint64
-	most    int // the most children; beyond it, a group other than the root drops all children for good
+	most    int // the limit on len(parts), or 0 after the group has dropped all its children for good
 	parts   map[string]*group
-	crowded bool // this is the root, and it has dropped rare children
+	crowded bool // dropRareParts has dropped children of this group
 }
 
 const (
 	separators = ":/.|"
-	mostGroups = 1000 // children of the root
-	mostParts  = 8    // children of any other group
+	mostGroups = 1000 // the most children of the root group, if no -prefix is given
+	mostParts  = 8    // the most children of any other group
 )
 
 func (g *group) add(rest string) {

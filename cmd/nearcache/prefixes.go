@@ -33,7 +33,7 @@ type survey struct {
 	Prefixes  []writes        `json:"prefixes"`
 	Caches    []use           `json:"caches,omitempty"`               // the caches of the nodes in -nodes
 	Unmatched float64         `json:"unmatched_per_second,omitempty"` // invalidations for keys that belong to no cache
-	Strange   float64         `json:"strange_per_second,omitempty"`   // Unmatched, for older scripts
+	Strange   float64         `json:"strange_per_second,omitempty"`   // a copy of Unmatched, for older scripts
 	Choose    []keycodec.Text `json:"choose"`
 	Problems  []string        `json:"problems"`
 
@@ -51,7 +51,7 @@ type writes struct {
 type use struct {
 	Prefix     keycodec.Text `json:"prefix"`
 	Nodes      int           `json:"nodes"`
-	Vain       int           `json:"nodes_told_in_vain"` // Unaffected, for older scripts
+	Vain       int           `json:"nodes_told_in_vain"` // a copy of Unaffected, for older scripts
 	Unaffected int           `json:"nodes_unaffected"`   // nodes that held none of the changed keys
 	Hits       float64       `json:"hits_per_second"`
 	Told       float64       `json:"announced_per_second"` // invalidations, summed over the nodes
@@ -64,8 +64,8 @@ type use struct {
 // and for the value's expiry.
 const pushesPerLoad = 3
 
-// estimateWrites returns the pushes a second that writes cause. A push does not name its cause, so the fleet's loads
-// are subtracted. Tracking clients that were not asked are assumed to load as much as those that were.
+// estimateWrites returns the invalidations a second that writes cause. An invalidation does not name its cause, so
+// those of the fleet's loads are subtracted. Nodes outside -nodes are assumed to load as much as the asked nodes.
 func (s *survey) estimateWrites(u *use, asked int) float64 {
 	loads := u.Loads
 	if s.Told != nil {
@@ -153,7 +153,8 @@ func (c *call) survey(ctx context.Context, t *target, fleet []node, period time.
 	return s, nil
 }
 
-// isLibraryKey reports whether the library wrote a key for itself: a probe, a canary, a heartbeat, a marker or a stream of the default bus.
+// isLibraryKey reports whether the library wrote a key for itself: one of its test keys (see servers.IsOwnKey), a key
+// that contains its reserved prefix, or a stream of the default bus.
 func isLibraryKey(key string) bool {
 	return servers.IsOwnKey(key) || slices.ContainsFunc([]string{l2.ReservedPrefix, "nearcache:bus:"}, func(part string) bool { return strings.Contains(key, part) })
 }
@@ -217,7 +218,7 @@ func (s *survey) judge(seen []answer[activity]) {
 			u.Hits += float64(cache.Hits) / seconds
 			u.Loads += float64(cache.Loads) / seconds
 			u.Told += float64(cache.Announced) / seconds
-			u.Needed += float64(cache.Evicted) / seconds // a rate here; divided by Told below
+			u.Needed += float64(cache.Evicted) / seconds // evictions a second; becomes a share of Told below
 		}
 	}
 	for _, u := range slices.SortedFunc(maps.Values(uses), func(a, b *use) int { return cmp.Or(cmp.Compare(b.Told, a.Told), cmp.Compare(a.Prefix, b.Prefix)) }) {

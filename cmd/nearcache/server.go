@@ -154,7 +154,8 @@ func (s *server) trackingTable() {
 	}
 }
 
-// trackedReaders reports the registrations in the tracking table. They include those of closed connections.
+// trackedReaders reports how many pairs of key and client Redis holds for per-key tracking, and their memory. The count
+// includes closed connections.
 func (s *server) trackedReaders(keys uint64) {
 	items, clients := max(s.number("tracking_total_items"), keys), s.number("tracking_clients")
 	bytes := keys*trackedKeyBytes + (items-keys)*furtherReaderBytes

@@ -144,7 +144,8 @@ func (t *target) who(ctx context.Context, option rueidis.ClientOption) (conn.ID,
 }
 
 func (f *tlsFiles) load(config *tls.Config) error {
-	f.authorities = slices.DeleteFunc(f.authorities, func(file string) bool { return file == "" }) // as in -cacert "$UNSET"
+	// Drop empty names, which -cacert "$CA" gives if the shell variable is unset.
+	f.authorities = slices.DeleteFunc(f.authorities, func(file string) bool { return file == "" })
 	if len(f.authorities) == 0 && f.certificate == "" && f.key == "" {
 		return nil
 	}

@@ -15,7 +15,7 @@ import (
 const (
 	terminalRate = 20      // lines a second that a person can follow
 	waiting      = 1 << 14 // the capacity of the queue of events to print
-	reserved     = 1 << 10 // queue slots that only flushes and connection events may use
+	reserved     = 1 << 10 // queue slots that key changes may not use, so that rarer events are still shown
 )
 
 // A watching is a run of watch.
