@@ -47,10 +47,13 @@ type Config[K comparable, V any] struct {
 	// nearcache.ErrNotFound is cached like a value. Other errors are not cached, and a panic is returned as a
 	// nearcache.PanicError.
 	//
-	// ctx has the values of the reader that started the computation, but ends only after Timeout or with the cache.
-	// Other readers share the result. Under an input's Config.MaxConcurrentLoads, the loads that Compute causes have
-	// priority, like the loads that a loader causes. If one of those loads is request-scoped, the computation ends with
-	// its reader: see nearcache.Config.RequestScoped.
+	// ctx has the values of the reader that started the computation, but other readers share the result. So ctx ends
+	// after Timeout or with the cache, not with that reader. Once all readers have left, it may be cancelled as a
+	// loader's context is.
+	//
+	// Under an input's Config.MaxConcurrentLoads, the loads that Compute causes have priority, like the loads that a
+	// loader causes. If one of those loads is request-scoped, the computation ends with its reader: see
+	// nearcache.Config.RequestScoped.
 	Compute func(ctx context.Context, key K) (V, error)
 
 	// TTL limits how long a value is cached. Set it if Compute also depends on the time. Default 0: until the first
@@ -114,8 +117,8 @@ type cacheCore interface {
 
 // cache implements cacheCore.
 type cache struct {
-	// A hit reads these three fields.
-	view     *resultView // fill it only with config.fill, which knows the real type of its entries
+	// A hit reads view, switches and base, so they are adjacent in memory.
+	view     *resultView // the cache's part of L1; fill it only with config.fill, which knows the entries' real type
 	switches readthrough.Switches
 	base     localcache.Key
 
@@ -145,9 +148,11 @@ func New[K comparable, V any](client *nearcache.Client, config Config[K, V]) (*C
 	return &Cache[K, V]{core: core, seed: maphash.MakeSeed()}, nil
 }
 
+// open must not be inlined, or the user's package would compile the types inside a cache: see cacheCore.
+//
 //go:noinline
 func open(client *nearcache.Client, config erasedConfig) (cacheCore, error) {
-	c := new(cache) // inlining would show this type to the user's compiler
+	c := new(cache)
 	return c, c.open(client, config)
 }
 
@@ -163,7 +168,7 @@ func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 	if n.Closed() {
 		return nearcache.ErrClosed
 	}
-	n.Servers.KeepMissingKeys() // an input may be absent
+	n.Servers.KeepMissingKeys() // a value may depend on a key that does not exist
 	*c = cache{
 		config: config, node: n,
 		keySizes: heapsize.New(config.key), valueSizes: heapsize.New(config.value),

@@ -30,16 +30,16 @@ type result struct {
 	kept          bool
 	invalidatedBy string // the input that invalidated an earlier value of the key
 	pin           *pin
-	valuePin      *pin // like pin, but only the copies that hold the value have it
+	valuePin      *pin // like pin, but freed with the value: a result cached without its value lacks it
 
 	// A hit reads these fields, so they come last, next to the key and the value in memory.
 	inputs any // a *deps.Set: see inputsOf
 	err    error
 }
 
-// inputsOf returns the inputs that the computation of a result has read. Generic code uses the type result. So a field
-// or method of type *deps.Set would make users' packages compile every generic type that a deps.Set reaches: see
-// cacheCore.
+// inputsOf returns the inputs that the computation of a result has read. The field has the type any to keep users'
+// builds small. Generic code uses the type result, so a field or method of type *deps.Set would make users' packages
+// compile every generic type that a deps.Set reaches: see cacheCore.
 func inputsOf(r *result) *deps.Set { return r.inputs.(*deps.Set) }
 
 // A pin is an object that all copies of a result point to. L1 does not report evictions, so the result's inputs are
@@ -55,9 +55,9 @@ type computation struct {
 	key       anyKey
 	text      string             // the key as text, for cycle detection
 	notBefore localcache.Instant // its reads must see every write from before this instant
-	own       readthrough.Flags  // one reader's bypass or bound; if set, the result is not cached
+	own       readthrough.Flags  // a reader's bypass or staleness flags; if set, the result is not cached
 
-	flight inflight.Flight[struct{}] // with claim, the computation's node in cycle detection
+	flight inflight.Flight[struct{}] // with claim, represents the computation in the detection of wait cycles
 	claim  inflight.Claim
 
 	done   chan struct{}
@@ -75,8 +75,8 @@ func newComputation(key anyKey, text string, r reader, own readthrough.Flags) *c
 type need uint8
 
 const (
-	asAnswer need = iota // the computation serves the reader
-	forReuse             // the computation is an earlier one, whose result may be reusable
+	asAnswer need = iota // the computation is recent enough, so its result is the reader's answer
+	forReuse             // the computation began too early, so the reader must check its result's inputs
 )
 
 // wait returns the computation's answer. It fails if ctx ends first, or if the computation in turn waits for the
@@ -107,14 +107,14 @@ func (run *computation) wait(ctx context.Context, r reader, why need) (none answ
 	return run.answer, nil
 }
 
-// start runs a computation on a goroutine of its own. It calls ended after the result is in L1, and before the readers
-// get it.
+// start runs a computation on a goroutine of its own. It calls ended after any store into L1, and before the readers
+// get the result.
 func (c *cache) start(request *reqctx.Request, run *computation, ended func()) {
 	r := c.config.newResult(run.key.value)
 	r.inputs, r.err, r.pin = c.node.Inputs.NewSet(c.node.Servers), nearcache.ErrClosed, new(pin)
 	run.answer.result = r
 	finish := func() {
-		_ = inputsOf(r).Seal() // compute has reported the error
+		_ = inputsOf(r).Seal() // Compute may not have run; otherwise compute has handled Seal's error
 		deps.DropAfter(r.pin, inputsOf(r))
 		ended()
 		close(run.done)
@@ -131,7 +131,8 @@ func (c *cache) start(request *reqctx.Request, run *computation, ended func()) {
 // returned. The other waiting readers start over.
 var errDiscarded = fmt.Errorf("nearcache: the computation was dropped, because its reader has left: %w", context.Canceled)
 
-// compute fills in the answer of a computation, and stores it.
+// compute calls Compute and fills in run.answer. It stores the result in L1 only if the computation is shared, has
+// neither failed nor used a stale input, and no later computation of the key has started.
 func (c *cache) compute(ctx context.Context, request *reqctx.Request, run *computation) {
 	r, previous := run.answer.result, c.peek(run.key)
 	if run.own == 0 {
@@ -203,7 +204,8 @@ func (c *cache) compute(ctx context.Context, request *reqctx.Request, run *compu
 //  3. The invalidations of step 1 arrive late, and invalidate the second result too.
 func (c *cache) settle(ctx context.Context, previous *result) {
 	if previous != nil && inputsOf(previous).Written() && !c.node.NoRedis {
-		// Wait at most MaxStaleness. The values of a server that lags further cannot be hits anyway.
+		// Wait until MaxStaleness after the previous computation at most. If a server's invalidations lag further, L1
+		// does not serve values that depend on that server anyway.
 		ctx, cancel := context.WithDeadline(ctx, previous.ended.Add(c.node.MaxStaleness).Time())
 		defer cancel()
 		behind, _ := inputsOf(previous).Behind(previous.ended + 1)
@@ -246,7 +248,7 @@ func (c *cache) call(
 		return value, nil, errDiscarded
 	}
 
-	// Unlike ctx, limit does not end when the readers leave.
+	// limit is the timeout for abandoning Compute. Unlike ctx, it does not end when the readers leave.
 	limit, stop := context.WithTimeout(load.Worker(), c.config.Timeout)
 	defer stop()
 	type returned struct {

@@ -106,7 +106,8 @@ type Stats struct {
 }
 
 type counts struct {
-	refused                                      atomic.Uint64 // L1 hits that were unusable; stats subtracts them
+	// refused counts the results that L1 held but a read could not use. stats subtracts them from the hits.
+	refused                                      atomic.Uint64
 	misses, coalesced                            atomic.Uint64
 	computations, errors, notKept, invalidations atomic.Uint64
 

@@ -25,7 +25,7 @@ type pass struct {
 
 var lastPass atomic.Uint64
 
-// A passEntry identifies a computation within a pass.
+// A passEntry is the key of pass.computations. It identifies a computation by its cache, key and read flags.
 type passEntry struct {
 	cache *cache
 	key   anyKey
@@ -54,12 +54,13 @@ type reader struct {
 	notBefore localcache.Instant // a computation must see every write from before this instant
 }
 
-// newReader returns the state of a read. A nested read joins the pass of the enclosing computation, and any other read
-// begins a pass. o are the read's own options, without inherited options.
+// newReader returns the state of a read. A read inside Compute joins the pass (see that type) of the enclosing
+// computation, unless it has Fresh or BypassL1. Any other read begins a pass. o are the read's own options, without
+// inherited options.
 func (c *cache) newReader(ctx context.Context, key anyKey, q readthrough.Query, o readthrough.Options) reader {
 	r, call := reader{Query: q, notBefore: q.NotBefore}, inflight.CallOf(ctx)
 	bounded := o.Flags&readthrough.Bounded != 0
-	// A Fresh or BypassL1 read must see writes made after the enclosing pass began, so it begins a new pass.
+	// Fresh and BypassL1 must see writes made after the outermost read began, so they may not reuse its computations.
 	fresh := o.Flags&readthrough.BypassL1 != 0 || bounded && (o.Staleness < 0 || q.NotBefore == localcache.Never)
 	if call != nil && call.Inputs != nil {
 		r.enclosing = ctx.Value(progressKey{}).(*progress)
@@ -71,10 +72,10 @@ func (c *cache) newReader(ctx context.Context, key anyKey, q readthrough.Query, 
 	}
 	r.pass = r.enclosing.pass
 	if !bounded && q.NotBefore != localcache.Never {
-		r.notBefore = call.NotBefore // the default bound counts from the outermost read
+		r.notBefore = call.NotBefore // Options.MaxStaleness counts from the start of the outermost read
 	} else if run := c.remembered(r, key, r.firstFlags()); run != nil && !run.serves(r) {
-		// Tighten the bound, so that the next computation also serves the pass's later reads with the same
-		// MaxStaleness.
+		// The remembered computation is too old for this read's own MaxStaleness. Make the next one see all writes from
+		// before the outermost read, so that later nested reads with that MaxStaleness can share it.
 		r.notBefore = max(r.notBefore, r.pass.began)
 	}
 	return r
@@ -85,8 +86,8 @@ func (r reader) own() readthrough.Flags {
 	return r.Flags() & (readthrough.Bypass | readthrough.Bounded)
 }
 
-// firstFlags returns the flags of the computation that the reader tries first. They are 0, for a shared computation,
-// unless the reader has a bypass.
+// firstFlags returns the read flags of the computation that the reader tries first. They are 0, which means the
+// computation that all readers share, unless the reader has a bypass.
 func (r reader) firstFlags() readthrough.Flags {
 	if r.own()&readthrough.Bypass == 0 {
 		return 0
@@ -108,15 +109,16 @@ func (run *computation) serves(r reader) bool {
 	}
 }
 
-// remembered returns the computation of a key that the reader's pass has used, or nil. It may still run.
+// remembered returns the computation of a key that the same outermost read (see pass) has already used, or nil. The
+// computation may still be running.
 func (c *cache) remembered(r reader, key anyKey, own readthrough.Flags) *computation {
 	found, _ := r.pass.computations.Load(passEntry{c, key, own})
 	run, _ := found.(*computation)
 	return run
 }
 
-// remember records a computation in a pass, so that the pass's later reads of the key reuse it. The computation has
-// started, or the caller is about to start it. The caller holds mu.
+// remember records a computation, so that later nested reads of the key under the same outermost read (see pass) reuse
+// it. The computation has started, or the caller is about to start it. The caller holds mu.
 func (c *cache) remember(p *pass, run *computation) {
 	p.computations.Store(passEntry{c, run.key, run.own}, run)
 }

@@ -17,7 +17,8 @@ import "sync"
 // overtaken.
 const maxSetbacks = 2
 
-// A stage is how far a computation has come. It only rises.
+// A stage is how far a computation has come. Waiting readers use it to decide whether to start their own computation
+// instead: see maxSetbacks. It only rises.
 type stage uint8
 
 const (
@@ -29,7 +30,7 @@ const (
 
 // A progress tells the readers of a running computation which stage it has reached. Its nested reads raise the stage.
 type progress struct {
-	pass     *pass // the pass that the computation's reads join
+	pass     *pass // the outermost read whose computations the reads inside Compute share
 	setbacks int   // futile waits of the enclosing reads: see maxSetbacks
 
 	mu       sync.Mutex

@@ -115,9 +115,10 @@ type answer struct {
 	foreign reqctx.Foreign // whether the error is the cancellation or timeout of another reader's context
 }
 
-func (a answer) discarded() bool { return a.err == errDiscarded } //nolint:errorlint // Compute may wrap it
+func (a answer) discarded() bool { return a.err == errDiscarded } //nolint:errorlint // if wrapped, it is from Compute
 
-// failedForAnother reports whether the computation has failed in another request's transaction.
+// failedForAnother reports whether the computation has failed after using another request's database transaction. Such
+// a failure may not apply to this reader.
 func (a answer) failedForAnother(r reader) bool {
 	return a.owner != nil && r.request != nil && a.owner != r.request.Outermost()
 }
@@ -140,7 +141,8 @@ func (c *cache) report(ctx context.Context, hash localcache.Key, a answer, err e
 		_, value := c.config.payloadOf(a.result)
 		c.watch.Check(hash, value)
 	}
-	// Note every error as a possible not-found result, because an enclosing loader's Config.NotFound may match it.
+	// Tell an enclosing loader that this read may have found nothing. Every error counts, because that loader's
+	// Config.NotFound may match it.
 	if err != nil {
 		inflight.NoteAbsence(ctx)
 	}
@@ -166,7 +168,8 @@ func (c *cache) resolve(
 	}
 	r := c.newReader(ctx, key, q, o)
 	if found != nil {
-		// Prefer a computation that this pass already has, because reuse may have to wait for a fence.
+		// If the same outermost read already has a recent enough computation of the key, prefer that computation.
+		// Checking the result in L1 may have to wait for a fence.
 		if c.config.hasKey(found, key.value) && !c.remembered(r, key, r.firstFlags()).serves(r) {
 			if a := c.reuse(ctx, found, q); a.result != nil {
 				return a, nil
@@ -206,14 +209,15 @@ func (c *cache) reuse(ctx context.Context, r *result, q readthrough.Query) (none
 	if !slices.ContainsFunc(behind, func(s *servers.Server) bool { return !wants.WantsFence(s, localcache.Stale) }) {
 		notBefore := q.NotBefore
 		if unfenced = fence(ctx, behind); unfenced == nil {
-			notBefore = min(notBefore, q.Began) // after its own fence, a Fresh read accepts an equal watermark
+			notBefore = min(notBefore, q.Began) // the fence began after the read, so it is recent enough even for Fresh
 		}
 		if inputsOf(r).Covers(notBefore) && localcache.Now() < inputsOf(r).Deadline() {
 			return answer{result: r}
 		}
 	}
 	behind, asOf := inputsOf(r).Behind(q.NotBefore)
-	// Check the fence's error too, because a fence can notice a lost connection just before L1 is suspended.
+	// Check the fence's error too, because a fence can notice a lost connection just before L1 is marked as
+	// disconnected.
 	disconnected := errors.Is(unfenced, tracking.ErrLinkDown) || !slices.ContainsFunc(behind, func(s *servers.Server) bool { return s.Shard.Live() })
 	rules, now := c.node.Rules, localcache.Now()
 	// ServeStale does not cover a value that has read a mirror, because a mirror has its own StaleLimit.
@@ -236,8 +240,8 @@ func (c *cache) miss(ctx context.Context, key anyKey, r reader, refused *result)
 	if ctx.Err() != nil {
 		return a, background.Cause(ctx)
 	}
-	// The computation outlives the read, whose caller may reuse the key's memory.
-	// Format the key on the reader's goroutine: that may call the user's code, and the reader must get its panic.
+	// Copy the key, because the computation outlives the read, whose caller may reuse the key's memory. Format the key
+	// on the reader's goroutine: that may call the user's code, and the reader must get its panic.
 	own, text, err := c.config.ownKey(key.value)
 	key.value = own
 	if err != nil {

@@ -6,12 +6,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A queue runs the shared computations of one key in turn. Only an overtaken computation runs beside its successor: see
-// maxSetbacks. cache.mu guards a queue.
+// A queue runs the shared computations of one key in turn. Two run at once only if a nested reader stops waiting for
+// the earlier computation: see maxSetbacks. cache.mu guards a queue.
 type queue struct {
 	running *computation // may be nil
-	next    *computation // not started yet, so joining readers may still tighten its bound; may be nil
-	holders int          // the readers in share, and the running computations
+	next    *computation // not started yet, so joining readers may still tighten its staleness bound; may be nil
+	holders int          // a reference count: the readers inside cache.share, and the running computations
 }
 
 // share answers a read with a shared computation.
@@ -56,7 +56,8 @@ func (c *cache) share(ctx context.Context, key anyKey, text string, r reader, re
 			return c.startNext(ctx, r, line)
 		}
 		if earlier != nil {
-			mine.setbacks = max(mine.setbacks, r.setbacks+1) // mine runs only if the wait below is futile
+			// The computation mine runs only if the wait below is futile: see maxSetbacks.
+			mine.setbacks = max(mine.setbacks, r.setbacks+1)
 		}
 		c.mu.Unlock()
 		refused = last
@@ -104,7 +105,8 @@ func (c *cache) startNext(ctx context.Context, r reader, line *queue) (answer, e
 	return run.wait(ctx, r, asAnswer)
 }
 
-// computeAlone answers a read with a computation that has the reader's flags. Only the reader's pass shares it.
+// computeAlone answers a read with a computation that has the reader's bypass or staleness flags. Only reads under the
+// same outermost read (see pass) share that computation.
 func (c *cache) computeAlone(ctx context.Context, key anyKey, text string, r reader) (answer, error) {
 	c.mu.Lock()
 	if run := c.remembered(r, key, r.own()); run.serves(r) {
