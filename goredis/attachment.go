@@ -14,7 +14,7 @@ import (
 
 // A target is the go-redis client that a hook is made for. It is empty for NewHook, which is not given a client.
 type target struct {
-	single *redis.Client // a standalone client, or the client of one server of ring
+	single *redis.Client // a standalone client, or the client of one server of a *redis.Ring
 	ring   *ring
 	nodes  *clusterNodes // set for a cluster client, and for each of its nodes
 	node   *redis.Client // one node of a cluster; its hook never answers from L1
@@ -47,8 +47,8 @@ func newAttachment(cache adapter.Cache, closed *atomic.Bool, to target, history 
 	return a
 }
 
-// setBottom saves the function that sends pipelines without passing any hook. Only the first call counts, because the
-// client's first chain has no hook below it yet.
+// setBottom saves the function that sends pipelines without passing any hook. Only the first call counts: AddHook puts
+// this hook last, but later calls may find other hooks below it.
 func (a *attachment) setBottom(next redis.ProcessPipelineHook) (isFirst bool) {
 	return a.bottom.CompareAndSwap(nil, &next)
 }
@@ -72,8 +72,8 @@ func (a *attachment) checkServer(ctx context.Context) (tracked, gone bool) {
 	return a.identity.confirm(p), gone
 }
 
-// sendCheck sends the commands of a server check. It bypasses the client's hooks, unless this version of go-redis has
-// failed the self-test.
+// sendCheck sends the commands of checkServer. It bypasses the client's hooks, unless this version of go-redis has
+// failed the checks in selftest.go.
 func (a *attachment) sendCheck(ctx context.Context, batch []redis.Cmder) error {
 	if bottom := a.bottom.Load(); bottom != nil {
 		return (*bottom)(ctx, batch)

@@ -21,10 +21,10 @@ type chain struct {
 
 	purpose     purpose
 	position    position
-	below       []*attachment // of this package's chains that directly follow this one
+	below       []*attachment // the attachments of this package's chains that directly follow this one
 	identifies  bool          // the chain asks a new connection for its run ID, after HELLO
-	movesBefore int32         // the value of hook.moves when the chain was built
-	superseded  atomic.Bool   // the same hook appears again below, and does the work
+	movesBefore int32         // hook.moves when the chain was built, so that it causes at most one moveDown
+	superseded  atomic.Bool   // moveDown has added the same hook again further down, and that copy does the work
 
 	// These collect the commands between MULTI and EXEC, for this cache and for the other caches of the same Redis.
 	// They are nil for a chain that uses the connection pool.
@@ -82,7 +82,8 @@ func (c *chain) findPosition(next any, inquire func(context.Context)) {
 	}
 }
 
-// placeAbove sets the position of c, given that next, another chain of this package, directly follows it.
+// placeAbove handles a chain c that is directly followed by next, another chain of this package. c takes the position
+// of next. If the same client's hook appears again further down, c leaves the work to that copy.
 func (c *chain) placeAbove(next *chain) {
 	c.position = next.position
 	c.below = append([]*attachment{next.attachment}, next.below...)
@@ -98,7 +99,7 @@ var chainMethods = strings.TrimSuffix(functionName(callOf), "callOf") + "(*chain
 func isChain(next any) bool { return strings.HasPrefix(functionName(next), chainMethods) }
 
 // supersede disables the chains that a call has already passed, if they belong to the same client as c. A hook appears
-// twice after it has moved below other hooks, and only the lower copy must act.
+// twice after moveDown has added it again below other hooks, and only the lower copy must act.
 func (c *chain) supersede(call *callInfo) {
 	for _, above := range call.outer {
 		sameHook := above.attachment == c.attachment || slices.Contains(c.below, above.attachment)

@@ -18,8 +18,9 @@ type hiddenClients struct {
 	later []weak.Pointer[attachment] // weak, so that a discarded client's attachment is freed
 }
 
-// attachmentFor returns the attachment of the client for which go-redis is building a chain. Several clients can be
-// told apart only during AddHook. Their clones and automatic pipelines therefore report writes, but get no hits.
+// attachmentFor returns the attachment of the client for which go-redis is building a chain. If the hook has several
+// clients, they can be told apart only during AddHook. Their clones and automatic pipelines then report writes, but get
+// no hits.
 func (s *hiddenClients) attachmentFor(p purpose, next any) *attachment {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -97,8 +97,9 @@ type scope struct{ prefixes, unordered []string }
 
 func scopeOf(cache adapter.Cache) scope { return scope{cache.Prefixes(), cache.UnorderedPrefixes()} }
 
-// addEffects adds to e the keys that a command reads or writes, and whether it orders later reads. Values may be large,
-// so an argument is converted to a string only if it can be a keyword, a key under the prefixes, or a key count.
+// addEffects adds to e the keys that a command reads or writes, and whether later reads must see all writes before the
+// command, as after a lock. Values may be large, so an argument is converted to a string only if it can be a keyword, a
+// key under the prefixes, or a key count.
 func (s *scope) addEffects(e *adapter.Effects, cmd redis.Cmder) {
 	const longestOption = len("FLUSHALL")
 	parts := make([]string, 0, shortCommand)

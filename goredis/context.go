@@ -70,10 +70,10 @@ func (o readOptions) forCommand(ctx context.Context, cmd redis.Cmder, queued boo
 type callInfo struct {
 	options readOptions
 
-	// A chain uses these fields to pass information to the chains below it.
-	inquiry  func(*chain) // set by findPosition: the next chain calls it, and sends nothing
-	outer    []*chain     // the chains above, which are disabled if their hook appears again
-	exchange *exchange    // the round trip of a miss, which has already reported these commands
+	// A chain (this package's link in a hook chain) passes these fields to the chains below it.
+	inquiry  func(*chain) // set by findPosition: the next chain passes itself to it, and sends no command
+	outer    []*chain     // the chains that the call has passed: see chain.supersede
+	exchange *exchange    // set if a chain above sends a miss, and reports the commands' effects itself
 }
 
 type callKey struct{}

@@ -26,9 +26,9 @@ type exchange struct {
 	alone    bool // the program has sent a single command, not a pipeline
 	asksRole bool // the batch starts with a check that the server is a primary
 	verifies bool // the client is not yet known to read the cache's server and database
-	fills    bool // L1 wants to store a reply
+	fills    bool // L1 will cache a reply, so the batch also asks for its TTL
 
-	// These back reads and batch for a single command, which saves two allocations.
+	// These arrays back the slices reads and batch for a single command, which saves two allocations.
 	oneRead  [1]missedRead
 	oneBatch [3]redis.Cmder
 
@@ -130,12 +130,14 @@ func (x *exchange) roundTrip(callerCtx context.Context, cmds []redis.Cmder, effe
 	return err
 }
 
-// addTo returns a context in which the chains below find the exchange.
+// addTo returns a context that carries the exchange. This package's hooks further down, such as a cluster node's, find
+// it there, and so do not apply the commands to the same cache again.
 func (x *exchange) addTo(ctx context.Context) context.Context {
 	return withCall(ctx, callInfo{options: plainRead, exchange: x})
 }
 
-// sendBatch sends the batch so that go-redis can retry it as it would the program's commands.
+// sendBatch sends the batch to the next hook. If a single read has become a pipeline, sendBatch keeps it safe for
+// go-redis to retry: see json.go.
 func (x *exchange) sendBatch(ctx context.Context) error {
 	switch {
 	case x.alone && len(x.batch) == 1:

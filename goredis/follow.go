@@ -15,14 +15,14 @@ import (
 // So each new connection is identified before its first command, by its run ID or else by its peer address. A client
 // whose reads all hit opens no connection, so its adapter.Witness calls attachment.checkServer at each heartbeat.
 
-// isFollowed reports whether the client's hits depend on server checks. That holds for a verified, open client outside
-// a cluster.
+// isFollowed reports whether L1 may answer the client only while checkServer shows that it still reaches the tracked
+// server. That holds for a verified, open client outside a cluster.
 func (a *attachment) isFollowed() bool {
 	return a.identity.isVerified() && !a.identity.isCluster() && !a.closed.Load()
 }
 
-// followFailovers makes the server checks of a Sentinel client run even while the client is idle. Typed caches on the
-// same nearcache client depend on those checks to find the new primary.
+// followFailovers makes checkServer run periodically for a Sentinel client, even while the client is idle. Typed caches
+// on the same nearcache client depend on those checks to find the new primary.
 func (a *attachment) followFailovers() {
 	if a.single != nil && dialerChoosesServer(a.single.Options()) && !a.closed.Load() {
 		a.witness.CheckAlways()
@@ -35,8 +35,9 @@ func dialerChoosesServer(o *redis.Options) bool {
 	return err != nil && o.Network != "unix"
 }
 
-// identifyConnection asks a new connection for its run ID, after HELLO. If the run ID is not the tracked server's, hits
-// stop until the tracking connection has been rechecked. An error means that the connection is unusable.
+// identifyConnection asks a new connection for its run ID, after HELLO, if the periodic calls of checkServer are
+// running. If the run ID is not the tracked server's, hits stop until the tracking connection has been rechecked. An
+// error means that the connection is unusable.
 func (a *attachment) identifyConnection(ctx context.Context, send redis.ProcessHook) error {
 	if !a.isFollowed() || !a.witness.Checking() {
 		return nil
@@ -56,8 +57,9 @@ func (a *attachment) identifyConnection(ctx context.Context, send redis.ProcessH
 	return err
 }
 
-// notePeer stops hits if a new connection has a different peer address than the tracking connection, which suggests a
-// failover. It covers the clients whose run ID identifyConnection cannot compare.
+// notePeer handles a new connection whose peer address differs from the tracking connection's, which suggests a
+// failover. It stops hits only where identifyConnection cannot decide: if run IDs are unavailable, or several clients
+// share the hook.
 func (h *hook) notePeer(address string) {
 	if address == h.cache.Peer() {
 		return

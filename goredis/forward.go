@@ -9,8 +9,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// Commands that bypass L1 still have effects on it. A write evicts its keys. After a synchronizing command, such as
-// a lock, reads go to Redis until L1 has applied all earlier writes.
+// Commands that bypass L1 still have effects on it. A write evicts its keys. After a synchronizing command, such as a
+// lock, reads go to Redis until L1 has applied all earlier writes. Options.UnorderedPrefixes and Options.UnorderedReads
+// turn that ordering off.
 
 // A sender passes the commands of one call to the next hook, or to go-redis.
 type sender func(context.Context) error
@@ -33,7 +34,7 @@ func (c *chain) forward(ctx context.Context, call *callInfo, cmds []redis.Cmder,
 	switch {
 	case x != nil && c.hasOwnConnection(): // the handshake of a connection that go-redis opens for a miss
 		return c.observe(ctx, cmds, send)
-	case x != nil && x.cache == c.cache: // the chain above reports these commands to the same cache
+	case x != nil && x.cache == c.cache: // a chain above is sending a miss, and reports these commands itself
 		if c.node != nil {
 			clearJSONErrors(cmds) // left by an earlier attempt: see json.go
 			x.noteNode(c.node, cmds)
@@ -49,7 +50,7 @@ func (c *chain) forward(ctx context.Context, call *callInfo, cmds []redis.Cmder,
 }
 
 // forwardToOtherHooks forwards commands from a chain that has other hooks below it. If the commands do not pass this
-// hook again further down, the hook adds itself again, below the others.
+// hook again further down, it calls moveDown to get below the other hooks.
 func (c *chain) forwardToOtherHooks(ctx context.Context, call callInfo, cmds []redis.Cmder, send sender) error {
 	call.outer = append(slices.Clip(call.outer), c)
 	err := c.observe(withCall(ctx, call), cmds, send)
@@ -101,8 +102,8 @@ func (c *chain) effectsOf(cmds []redis.Cmder) (all adapter.Effects) {
 	return all
 }
 
-// after applies the effects of commands that have returned, to this cache and to the other caches of the same Redis. A
-// lock on one server of a ring also orders the reads of the ring's other servers.
+// after applies the effects of commands that have returned, to this cache and to the process's other caches of the same
+// Redis. After a lock on one server of a ring, reads on all its servers must see the writes before the lock.
 func (c *chain) after(cmds []redis.Cmder, e *adapter.Effects) {
 	c.cache.After(e)
 	c.registration.evictFromSiblings(cmds, c.siblingTransaction)

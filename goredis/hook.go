@@ -15,8 +15,8 @@ import (
 // A hook is the redis.Hook of this package. go-redis calls its methods to build a chain of hooks: after AddHook, and for
 // each clone, transaction, connection and automatic batch.
 type hook struct {
-	*attachment                // of the first client that the hook was added to
-	hidden      *hiddenClients // nil unless the hook is from NewHook
+	*attachment                // the attachment of the first client that the hook was added to
+	hidden      *hiddenClients // the clients of a hook from NewHook; otherwise nil
 	internals   *internals
 	history     connectionHistory
 
@@ -78,7 +78,7 @@ func (h *hook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 func (h *hook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	if !h.internals.buildsClient() {
 		p := forOtherCall
-		if h.node == nil { // inspecting the stack is wasted on a cluster node, which never answers
+		if h.node == nil { // skip the costly stack inspection for a cluster node, whose hook never uses L1
 			p = h.internals.purpose()
 		}
 		c := h.newChain(p, next)
@@ -133,8 +133,8 @@ func (h *hook) attachments() (all []*attachment, several bool) {
 	return []*attachment{h.attachment}, false
 }
 
-// noteSelect records a SELECT of another database. pooled means that the connection returns to the pool, so L1 must not
-// answer the client until it is verified again.
+// noteSelect records a SELECT of another database. pooled means that the connection returns to the pool. L1 then stops
+// answering the client, until a miss shows that the client reads the cache's database again.
 func (h *hook) noteSelect(sender *attachment, pooled bool) {
 	h.history.noteOtherDatabase()
 	if !pooled {
@@ -154,7 +154,8 @@ func (h *hook) noteSelect(sender *attachment, pooled bool) {
 const maxMoves = 16
 
 // moveDown adds the hook to its client again, so that it runs below the hooks that were added after it. Those hooks may
-// rewrite keys or values, and the cache must see what Redis sees.
+// rewrite keys or values, and the cache must see what Redis sees. For a hook from NewHook, or after maxMoves, moveDown
+// only logs a warning.
 func (h *hook) moveDown(c *chain) {
 	if h.hidden != nil || c.movesBefore == maxMoves {
 		c.warn("another hook was added after it, and may change keys or values: add the hook of nearcache last")

@@ -29,7 +29,7 @@ type identity struct {
 
 	kind             atomic.Int32 // a clientKind
 	verified         atomic.Bool  // the client reads the same data as the cache; until then, L1 answers nothing
-	nextVerification atomic.Int64 // the earliest time of the next attempt, as a localcache.Instant
+	nextVerification atomic.Int64 // the earliest localcache.Instant for the next attempt to set verified
 	infoRefused      atomic.Bool
 }
 
@@ -53,11 +53,11 @@ func (id *identity) isCluster() bool           { return clientKind(id.kind.Load(
 func (id *identity) isVerified() bool          { return id.verified.Load() }
 func (id *identity) setVerified(verified bool) { id.verified.Store(verified) }
 
-// verificationInterval is the time between two attempts to verify a client.
+// verificationInterval is the time between two attempts to verify that a client reads the cache's server and database.
 const verificationInterval = time.Second
 
-// startVerification reports whether the caller may try to verify the client. It allows one attempt per
-// verificationInterval.
+// startVerification reports whether the caller may try to verify that the client reads the cache's server and database.
+// It allows one attempt per verificationInterval.
 func (id *identity) startVerification() bool {
 	now, next := localcache.Now(), id.nextVerification.Load()
 	if int64(now) < next {
@@ -119,7 +119,7 @@ func (p proof) appendTo(batch []redis.Cmder) []redis.Cmder {
 	return batch
 }
 
-// A verdict says whether the replies to a proof came from the tracked server.
+// A verdict says whether a connection leads to the server whose invalidations this node receives.
 type verdict uint8
 
 const (
@@ -136,7 +136,8 @@ func trackedIf(same bool) verdict {
 }
 
 // confirm reports whether the replies in p came from the tracked server and database, for a client that is already
-// verified. A reply from another server suggests a failover, so it stops hits and starts the role checks.
+// verified. A reply from another server suggests a failover, so confirm stops hits, and makes reads check that their
+// server is a primary. A cluster client needs no replies in p.
 func (id *identity) confirm(p proof) bool {
 	if id.isCluster() {
 		return id.isVerified()
@@ -149,7 +150,8 @@ func (id *identity) confirm(p proof) bool {
 	return server == trackedServer && id.sameDatabase(p)
 }
 
-// verify reports whether a proof shows the tracked server and database. If so, the client becomes verified.
+// verify reports whether the replies in p came from the tracked server and database. If so, the client becomes
+// verified, and L1 may answer it.
 func (id *identity) verify(ctx context.Context, p proof) bool {
 	if id.isCluster() {
 		id.verifyCluster(p)

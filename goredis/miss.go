@@ -38,8 +38,9 @@ func (c *chain) sendOne(ctx context.Context, q *adapter.Query, cmd redis.Cmder) 
 	return err
 }
 
-// declines reports whether cmd is a GET whose reply L1 will not cache. If so, it has counted the miss. It reports false
-// if this package has a hook further down, because that hook recognizes a miss only by its exchange.
+// declines reports whether cmd is a GET whose reply L1 will not cache, so that it can be sent without an exchange. If
+// so, declines has counted the miss. It reports false if this package has a hook further down, because that hook
+// recognizes a miss only by the exchange in its context.
 func (c *chain) declines(cmd redis.Cmder) bool {
 	_, key, isGet := keyOfGet(cmd)
 	return isGet && !c.hasChainsBelow() && c.cache.Declines(key)

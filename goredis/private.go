@@ -54,12 +54,12 @@ type internals struct {
 type purpose uint8
 
 const (
-	forOtherCall    purpose = iota // one call, whose commands may have been sent already
-	forAutoPipeline                // one batch of an AutoPipeliner, which has not been sent
-	forAddHook                     // a client that gets another hook
-	forClone                       // the result of WithTimeout
-	forDedicated                   // a Tx or a Conn, which may watch keys or select a database
-	forHandshake                   // the setup of a new connection, or another internal use by go-redis
+	forOtherCall    purpose = iota // the chain is for one call, whose commands may have been sent already
+	forAutoPipeline                // the chain is for one unsent batch of an AutoPipeliner
+	forAddHook                     // AddHook rebuilds the chains of a client
+	forClone                       // WithTimeout clones a client
+	forDedicated                   // the chain is for a Tx or a Conn, which may watch keys or select a database
+	forHandshake                   // go-redis sets up a new connection, or has another internal use
 )
 
 // isClient reports whether the chain is built for a whole client or connection, and not for one call or batch.
@@ -229,8 +229,8 @@ type layout struct {
 }
 
 var (
-	layouts   atomic.Pointer[[]layout] // one for each command type in use; few enough for a linear search
-	getOffset = checkedGetOffset()     // if this is noContext, no command's context is read
+	layouts   atomic.Pointer[[]layout] // the context's offset in each command type in use; searched linearly
+	getOffset = checkedGetOffset()     // the context's offset in a GET; noContext disables all such reads
 )
 
 // checkedGetOffset returns the offset of the context field in a redis.StringCmd. It returns noContext unless

@@ -17,7 +17,7 @@ type messageScanner struct {
 	state      scanState
 	expects    element
 	text       []byte // the beginning of the current line or bulk string
-	remaining  int    // bytes of the current bulk string
+	remaining  int    // how many bytes of the current bulk string are still to come
 }
 
 type scanState uint8

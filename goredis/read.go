@@ -92,7 +92,8 @@ func (c *chain) pipeline(ctx context.Context, cmds []redis.Cmder) (err error) {
 	}
 	for _, cmd := range rest {
 		options := call.options.forCommand(ctx, cmd, true)
-		if options.bounded() && !q.Bounded() { // a read with its own bound makes the pipeline check the role
+		// One read with its own staleness bound makes the pipeline ask for the role.
+		if options.bounded() && !q.Bounded() {
 			q = c.witness.Query(ctx, options.bound)
 		}
 	}
@@ -152,7 +153,8 @@ func (c *chain) lookupMGet(
 }
 
 // lookupAll answers from L1 those reads of a pipeline that no earlier command of the pipeline can affect. It returns
-// the commands that remain to be sent. shared is the query for the options ofCall.
+// the commands that remain to be sent. ofCall are the read options of the pipeline's context, and shared is the query
+// for the commands that have no stricter options.
 func (c *chain) lookupAll(ctx context.Context, ofCall readOptions, cmds []redis.Cmder, shared *adapter.Query) []redis.Cmder {
 	var rest []redis.Cmder
 	var stricter queries
@@ -201,8 +203,8 @@ func namesAny(cmd redis.Cmder, keys map[string]bool) bool {
 	return false
 }
 
-// queries holds the queries of one pipeline, by staleness bound. Reads with the same bound share a query, so they wait
-// for at most one server check.
+// queries holds the freshness requirements (adapter.Query) of one pipeline, by staleness bound. Reads with the same
+// bound share a query, so together they wait for at most one round trip of checkServer.
 type queries map[time.Duration]*adapter.Query
 
 func (all *queries) of(ctx context.Context, witness adapter.Witness, bound time.Duration) *adapter.Query {

@@ -9,9 +9,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// record registers the keys of cmds as inputs of the derived value that is being computed. The caller sends cmds with
-// the returned context, so that connection handshakes and extra commands are not recorded. The caller then passes its
-// error to end.
+// record registers the keys of cmds as inputs of the derived value that is being computed. For a ring, it prevents the
+// caching of that value instead. The caller sends cmds with the returned context, so that connection handshakes and
+// extra commands are not recorded. The caller then passes its error to end.
 func (c *chain) record(ctx context.Context, q *adapter.Query, cmds ...redis.Cmder) (_ context.Context, end func(error)) {
 	if c.ring != nil { // a ring moves keys between its servers without an invalidation
 		adapter.RecordUncached(ctx)
@@ -27,8 +27,8 @@ func (c *chain) record(ctx context.Context, q *adapter.Query, cmds ...redis.Cmde
 	}
 }
 
-// recordUncached prevents the caching of a derived value whose Compute sends commands that bypass L1. If the hook
-// appears again below, that copy decides.
+// recordUncached prevents the caching of a derived value whose Compute sends commands that bypass L1, because nothing
+// would invalidate that value. If moveDown has added the hook again further down, that copy decides.
 func (c *chain) recordUncached(ctx context.Context) {
 	if !c.superseded.Load() {
 		adapter.RecordUncached(ctx)

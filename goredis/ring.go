@@ -38,13 +38,13 @@ type ring struct {
 	cancel  context.CancelFunc
 	working sync.WaitGroup
 
-	cached atomic.Pointer[[]*memberCache]   // the members' open caches, oldest first
+	cached atomic.Pointer[[]*memberCache]   // the open caches of the ring's servers, oldest first
 	first  atomic.Pointer[nearcache.Client] // for Near.Client: the oldest cache's client, or the last one removed
 	up     atomic.Int64                     // how many servers were up when they were last listed
 
 	mu      sync.Mutex
 	members map[*redis.Client]*member
-	started bool // start has finished, so new members open in the background
+	started bool // ring.start has finished, so new servers get their caches in the background
 	joined  int  // how many caches were opened in the background
 }
 
@@ -57,7 +57,8 @@ func newRing(rdb *redis.Ring, options nearcache.Options, closed *atomic.Bool) *r
 }
 
 // start opens a cache for each server that answers. The other servers get theirs in the background. start fails if a
-// server rejects the client, for example its credentials, or if no server answers.
+// server rejects the client, for example its credentials. Without StartWithoutRedis, it also fails if no server
+// answers.
 func (r *ring) start(ctx context.Context) error {
 	if len(r.options.Redis.InitAddress) > 0 {
 		return errors.New("goredis: Options.Redis.InitAddress is set for a ring: " +
@@ -128,7 +129,7 @@ func (r *ring) add(shard *redis.Client) {
 	}
 	m := newMember(r.ctx, r, shard)
 	r.members[shard] = m
-	r.synchronize() // the program may have taken a lock on this server before it was hooked
+	r.synchronize() // later reads must see the writes before a lock that was taken here without the hook
 	r.publish()
 	if r.started {
 		r.working.Go(m.run)
@@ -269,9 +270,9 @@ func (r *ring) noteMessage(channel string) {
 
 type ownFenceKey struct{}
 
-// fence implements Client.Fence for one member. A caller such as session.Guard keeps the list from Near.Clients, and
-// that list must cover the ring after servers are added or removed. So each member also fences the members that joined
-// after it, and the error of a removed member is ignored.
+// fence implements Client.Fence for the cache of one server. A caller such as session.Guard keeps the list from
+// Near.Clients, and that list must cover the ring after servers are added or removed. So each cache also fences the
+// caches that were opened after it, and the error of a removed server is ignored.
 func (r *ring) fence(ctx context.Context, c *memberCache, own func(context.Context) error) error {
 	if ctx.Value(ownFenceKey{}) != nil || r.ctx.Err() != nil {
 		return own(ctx)

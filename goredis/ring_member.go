@@ -14,8 +14,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// A member is one server of a ring. Until its cache is open, the member itself is the hook of the server's client,
-// because a lock on this server must order the reads of the other servers.
+// A member is one server of a ring. Until its cache is open, the member itself is the hook of the server's client.
+// After a lock on this server, reads from the other servers' caches must see all writes before the lock.
 type member struct {
 	ring  *ring
 	shard *redis.Client
@@ -113,7 +113,7 @@ func (m *member) replaced() bool {
 	return c != nil && c.hooked()
 }
 
-// DialHook implements redis.Hook. It stays in use when the member has a cache.
+// DialHook implements redis.Hook. It watches subscriptions for Pub/Sub messages, even after the member has a cache.
 func (m *member) DialHook(next redis.DialHook) redis.DialHook {
 	internals := m.ring.internals
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -163,7 +163,7 @@ func (m *member) report(ctx context.Context, cmds ...redis.Cmder) {
 	for _, cmd := range cmds {
 		s.addEffects(&e, cmd)
 	}
-	e.NoteWrites(ctx) // other nodes may already cache these keys, so a session must see the write
+	e.NoteWrites(ctx) // other nodes may cache these keys, so a read-your-writes session must learn of the write
 	if opened != nil {
 		opened.cache.After(&e)
 		opened.registration.evictFromSiblings(cmds, nil)

@@ -14,7 +14,8 @@ import (
 )
 
 // After a failover behind one address, go-redis may keep connections to the demoted server, which still answers reads.
-// While a failover is suspected, each read is preceded by ROLE or HELLO, and is retried if a replica answers.
+// While a failover is suspected, reads are preceded by ROLE or HELLO, and are retried if a replica answers.
+// roleCheck.isNeeded says which reads.
 
 // suspicionTime is how long reads ask for the role after the last sign of a failover.
 const suspicionTime = time.Minute
@@ -51,7 +52,7 @@ func (r *roleCheck) start() {
 
 // isNeeded reports whether commands must check that their server is a primary. Reads with their own staleness bound
 // always check. Default reads under the prefixes check while the tracking connection is late or down, and for
-// suspicionTime after a sign of a failover.
+// suspicionTime after a sign of a failover. They never check if the cache is closed or runs without tracking (Degrade).
 func (r *roleCheck) isNeeded(q *adapter.Query, e *adapter.Effects) bool {
 	if q.Bounded() {
 		return e.ReadsValues()
@@ -133,8 +134,8 @@ func (readOnlyError) RedisError()   {}
 
 var errReplica = errors.New("goredis: the connections of go-redis lead to a replica")
 
-// sendToPrimary sends the batch behind a role check, and returns the error of the program's commands, cmds. Those
-// commands fail if every attempt reaches a replica.
+// sendToPrimary sends the batch behind a ROLE or HELLO command, and retries if a replica answers. It returns the error
+// of the program's commands, cmds. Those commands fail if every attempt reaches a replica.
 func (x *exchange) sendToPrimary(ctx context.Context, cmds []redis.Cmder) error {
 	batch, replicas := x.batch, 0
 	for round, rounds := 0, 1; round < rounds; round++ {
@@ -174,7 +175,8 @@ func (x *exchange) sendToPrimary(ctx context.Context, cmds []redis.Cmder) error 
 	return firstError(cmds)
 }
 
-// roundsToDrainPool returns how many more pipelines drop every pooled connection. go-redis drops one for each attempt.
+// roundsToDrainPool returns how many more pipelines sendToPrimary needs to get rid of every pooled connection to a
+// demoted server. go-redis drops one connection for each attempt that gets READONLY.
 func (a *attachment) roundsToDrainPool() int {
 	if a.single == nil {
 		return 8 // a guess, because NewHook cannot see the client's pool

@@ -18,9 +18,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
-// The self-test checks the details of private.go on a go-redis client whose connections stay inside the process.
+// The self-test checks private.go's assumptions about go-redis, on a client whose connections stay inside the process.
 
-// A selfTestResult is shared by the whole process.
+// A selfTestResult says which assumptions about go-redis's internals hold. The whole process shares one.
 type selfTestResult struct {
 	internals    *internals
 	consequences []string // what each failed check means for the user
@@ -83,7 +83,7 @@ func selfTest() *selfTestResult {
 	return &selfTestResult{internals: found, consequences: consequences, uncached: uncached}
 }
 
-// A testClient is a go-redis client and its only hook, which records the chains that commands pass.
+// A testClient is a go-redis client and its only hook, which records the hook chains that commands pass through.
 type testClient struct {
 	rdb               *redis.Client
 	dials             atomic.Int32
@@ -140,7 +140,8 @@ func dialNilServer(context.Context, string, string) (net.Conn, error) {
 	return client, nil
 }
 
-// checkChains reports whether each way to send a command passes a chain with the right purpose.
+// checkChains sends a command in each way that go-redis offers. It reports whether the call stack has revealed
+// correctly why go-redis built each hook chain (see purpose).
 func (t *testClient) checkChains() bool {
 	ctx := context.Background()
 	queue := func(p redis.Pipeliner) error { return p.Get(ctx, "key").Err() }

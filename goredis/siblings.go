@@ -44,7 +44,7 @@ func (r *registry) removeClosed() {
 	r.update()
 }
 
-// update removes the closed caches, and recomputes the siblings of the others. The caller holds mu.
+// update removes the closed caches, and recomputes which of the others share a Redis. The caller holds mu.
 func (r *registry) update() {
 	for cache, entry := range r.entries {
 		if cache.Closed() {
@@ -62,7 +62,7 @@ func (r *registry) update() {
 type registration struct {
 	cache     adapter.Cache
 	addresses []string
-	siblings  atomic.Pointer[siblings] // nil if there are none; atomic, because every write reads it
+	siblings  atomic.Pointer[siblings] // the other caches of the same Redis, or nil; every write reads it
 }
 
 type siblings struct {
