@@ -20,13 +20,13 @@ import (
 //  2. B fetches the old value from Redis, and caches it.
 //  3. A's command changes k, and nothing invalidates B's entry again.
 type Announcer interface {
-	// Announce tells all nodes that keys have changed. If the broker does not accept the message, the announcement is
-	// queued, and the error wraps ErrPending.
+	// Announce tells the other nodes on the bus, if there is one, that keys have changed. With RequireBus, a message
+	// that the broker does not accept is queued, and the error wraps ErrPending.
 	Announce(ctx context.Context, keys []string) error
 	// AnnounceDeleted is Announce for deleted keys. It also makes other nodes drop the values that FailSafe keeps for
-	// those keys. gone is the argument that was passed to DeleteWithTombstones.
+	// those keys. gone is the minimum tombstone TTL that was passed to DeleteWithTombstones.
 	AnnounceDeleted(ctx context.Context, keys []string, gone time.Duration) error
-	// AnnounceEverything makes all other nodes flush L1.
+	// AnnounceEverything makes all other nodes on the bus flush L1. Without a bus, it does nothing.
 	AnnounceEverything(ctx context.Context) error
 	// Swept is called after a scan has deleted the keys under a prefix. With RequireBus, it flushes L1 on all nodes.
 	Swept(ctx context.Context) error
@@ -34,7 +34,8 @@ type Announcer interface {
 	announceLater(keys ...string) // announces in the background
 }
 
-// pushed is the Announcer of a client with tracking. It does nothing, because Redis pushes each write to all nodes.
+// pushed is the Announcer of a client with tracking and no bus. It does nothing, because Redis pushes each write to all
+// nodes.
 type pushed struct{}
 
 func (pushed) Announce(context.Context, []string) error                       { return nil }
@@ -178,8 +179,9 @@ func (b onBus) publish(send func() error, queue func()) (err error) {
 	return nil
 }
 
-// publishPending makes one attempt to publish all queued announcements. Its results are those of deletePending. The
-// timeout grows with the age of the queue, so that a slow broker eventually accepts the messages.
+// publishPending makes one attempt to publish all queued announcements. progress is true if the bus accepted any, and
+// blocked is set if the bus is closed. The timeout grows with the age of the queue, so that a slow broker eventually
+// accepts the messages.
 func (b onBus) publishPending(ctx context.Context) (progress bool, blocked, err error) {
 	u := &b.store.Unannounced
 	keys := slices.Concat(slices.Collect(u.readyKeys)...) // a slow broker handles a few large messages best

@@ -116,8 +116,8 @@ func (r *Store) deleteByShard(ctx context.Context, keys []string, gone time.Dura
 }
 
 // deleteInline is the fast path of Delete: it starts no goroutine for the deletion (see send.Client.DeleteInline). It
-// applies if the key needs no tombstones, nothing is pending, and the node is batching or the server is at most 1 ms
-// away. If sent is false, the key may still exist, and the caller must delete it.
+// applies if the key needs no tombstones, nothing is pending, and the node batches its writes or the server is tracked
+// and at most 1 ms away. If sent is false, the key may still exist, and the caller must delete it.
 func (r *Store) deleteInline(ctx context.Context, key string) (sent bool, err error) {
 	if r.Undelivered.Waiting.Load() > 0 {
 		return false, nil

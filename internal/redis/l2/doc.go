@@ -10,8 +10,8 @@
 //   - A lease is used once. Any write to the key, by any program, removes the lease.
 //   - A loaded value replaces only its own lease, so a load never overwrites a newer value. A load without a lease
 //     stores its value only in an empty key.
-//   - A write is repeated only if no server has executed it, because a second attempt might undo a later write. A
-//     failed write is queued as a deletion of its key: a pending deletion.
+//   - A write is repeated only if no server has executed it, because a second attempt might undo a later write. If the
+//     cache can load the item again, a failed write is queued as a deletion of its key: a pending deletion.
 //   - Only a call or an outbox row that names a prefix deletes by prefix. A full queue loses the deletion instead.
 //   - A pending deletion is sent before the key's next read or write: see SendPending and AwaitDeletes.
 package l2

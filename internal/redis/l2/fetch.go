@@ -80,8 +80,8 @@ func New(config Config) *Store {
 // A Reply is what Redis holds under a key.
 type Reply struct {
 	State   State
-	Data    []byte             // the value if Held, the marker if Leased
-	TTL     time.Duration      // remaining, or NoExpiry
+	Data    []byte             // the value if Held, the marker if Leased or Negative
+	TTL     time.Duration      // remaining, or NoExpiry; 0 if it was not read
 	Fetched localcache.Instant // just before the request; TTL counts from here
 	Err     error              // set if Unavailable or Refused
 	TTLErr  error              // why FetchTTLs could not read the TTL

@@ -105,8 +105,8 @@ type aliveCheck struct {
 }
 
 // Silent reports whether the holder of a lease has stopped writing keepalives, and until when that answer is valid. It
-// may ask Redis. If Redis does not answer, the holder counts as unresponsive, because it could not store its result
-// either.
+// may ask Redis. A lease that names no holder or has no TTL always counts as silent. If Redis does not answer, the
+// holder counts as unresponsive, because it could not store its result either.
 func (h *Holders) Silent(ctx context.Context, holder Holder, lease *Reply) (silent bool, until localcache.Instant) {
 	if !holder.Named() || lease.TTL == NoExpiry {
 		return true, localcache.Never

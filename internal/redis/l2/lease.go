@@ -150,8 +150,8 @@ func (ls *Leases) Replace(ctx context.Context, key, expected string, data []byte
 	return ls.replace(ctx, p, ls.declaredTombstone(p))
 }
 
-// replace implements Replace. tombstone is the result of declaredTombstone: a second entry for the script's KEYS, or
-// nil.
+// replace implements Replace. tombstone is the key of the SourceLag tombstone to add to the script's KEYS, or nil: see
+// declaredTombstone.
 func (ls *Leases) replace(ctx context.Context, p Replacement, tombstone []string) (replaced bool, err error) {
 	key, expected, value, ttl := p.Key, p.Expected, rueidis.BinaryString(p.Data), p.TTL
 	dropMarkers := func(err error) {
@@ -239,7 +239,8 @@ func (ls *Leases) TakeLeases(ctx context.Context, leases []Lease, ttl time.Durat
 	case l.Found != nil:
 		*l.Found, l.Acquired = ls.acquireOrFetch(ctx, l.Key, l.Marker, ttl)
 	case l.Over != nil && l.Over.State == Leased:
-		// Replace would treat the new marker as the other load's result, and might delete it for SourceLag.
+		// Take over another load's lease. Replace would mistake the new lease for that load's result, and within
+		// SourceLag of a change would delete the key instead.
 		l.Acquired, l.Err = ls.ReplaceDue(ctx, l.Key, string(l.Over.Data), []byte(l.Marker), ttl, l.Over.TTL)
 	case l.Over != nil:
 		l.Acquired, l.Err = ls.Replace(ctx, l.Key, string(l.Over.Data), []byte(l.Marker), ttl)

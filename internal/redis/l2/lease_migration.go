@@ -33,7 +33,8 @@ func (ls *Leases) declaredTombstone(p Replacement) []string {
 }
 
 // replaceInMigration is Replace after TRYAGAIN in a migrating slot: the node checks the lag tombstone itself. The check
-// need not be atomic with the store, because a later deletion removes the lease, and the store then fails.
+// need not be atomic with the write of the value, because a later deletion removes the lease, and that write then
+// fails.
 func (ls *Leases) replaceInMigration(ctx context.Context, p Replacement) (replaced bool, err error) {
 	// Read the tombstone first. The time between the reads then shortens only the lease's TTL, which errs on the side
 	// of not storing.

@@ -109,8 +109,8 @@ func (l *Lock) Renew(ctx context.Context) (held bool, err error) {
 	return held, err
 }
 
-// Release ends the lock, if it is held. A dirty lock is marked as expired instead of deleted, so that the next holder
-// inherits Dirty. That write is queued, so Release does not wait for Redis.
+// Release ends the lock, if it is held. A lock with Dirty set is marked as expired instead of deleted, so that the next
+// holder inherits Dirty. That write is queued, so Release does not wait for Redis.
 func (l *Lock) Release(ctx context.Context) {
 	switch {
 	case l.held && l.Dirty:

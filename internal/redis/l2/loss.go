@@ -13,10 +13,10 @@ const lossReportedFor = 10 * time.Minute
 
 // A loss records that deletions did not fit into the queue. Undelivered.mu guards it.
 type loss struct {
-	prefix      string    // of the cache of the last lost key
+	prefix      string    // the prefix of the cache that lost the last deletion
 	unlogged    bool      // a key was lost since the last log record
 	ongoing     bool      // the queue has not drained since the last loss
-	reportUntil time.Time // set when the queue drains
+	reportUntil time.Time // when LossReport stops reporting the loss; set when the queue drains
 	log         ratelimit.Limit
 }
 

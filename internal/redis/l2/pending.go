@@ -53,7 +53,8 @@ func (r *Store) SendPendingNamed(ctx context.Context, keys []string, name func(s
 	})
 }
 
-// HasPending reports whether any invalidation is pending. A hit asks before it builds the names for SendPendingNamed.
+// HasPending reports whether any deletion, or removal of a lease or a lock, still waits for Redis. A hit of a tagged
+// item checks this first, to avoid allocating the arguments of SendPendingNamed.
 func (r *Store) HasPending() bool { return r.Undelivered.Waiting.Load() != 0 }
 
 var errUndelivered = errors.New("nearcache: the item's invalidation is pending")
@@ -96,7 +97,8 @@ func (p *Pending) AwaitDeletes(ctx context.Context, keys ...string) []error {
 		if done == nil {
 			break
 		}
-		if err := background.Wait(ctx, done); err != nil { // a failed deletion is queued by then, for the next round
+		// If the running deletion fails, it is queued before done is closed, and the loop's next iteration sends it.
+		if err := background.Wait(ctx, done); err != nil {
 			return slices.Repeat([]error{err}, len(keys))
 		}
 	}
@@ -126,7 +128,8 @@ func (p *Pending) awaitDeletesFor(ctx context.Context, overwrites bool, keys ...
 	}
 }
 
-// maxFinds limits the concurrent calls of deletion.find, each of which takes several round trips.
+// maxFinds limits the concurrent lookups of tagged items' Redis keys (deletion.find), each of which takes several round
+// trips.
 const maxFinds = 64
 
 // errNoTags means that an item's key is unknown, because the user's tag function did not return.

@@ -21,7 +21,7 @@ const (
 	// The pause between two passes of the redelivery loop over its queue doubles from firstPause to lastPause.
 	firstPause   = 20 * time.Millisecond
 	lastPause    = 500 * time.Millisecond
-	blockedPause = time.Second // replaces lastPause while Redis refuses the deletions
+	blockedPause = time.Second // replaces lastPause while the ACL denies the deletions or the bus is closed
 
 	// deniedPause is how long a deletion is skipped after an ACL error: see readyKeys.
 	deniedPause = 30 * time.Second
@@ -31,7 +31,8 @@ const (
 	longQueue = 10_000
 )
 
-// start starts or wakes the redelivery loop. The caller holds the lock.
+// start starts the redelivery loop, or wakes the running loop unless longQueue keys are waiting. The caller holds the
+// lock.
 func (u *Undelivered) start() {
 	if u.ended != nil {
 		if len(u.keys) < longQueue {

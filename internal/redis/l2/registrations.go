@@ -25,9 +25,9 @@ type Registrations struct {
 	sending bool
 }
 
-// Add makes Redis push the next change of keys that probably exist. For each key it returns the epoch of L1 in which
-// the registration is valid. The epoch is 0 after a failure, and for a missing key, whose deletion Redis would not
-// push.
+// Add makes Redis push the next change of keys that probably exist. For each key it returns the server's
+// localcache.Shard.Epoch: the registration is valid only while that number stays the same. The epoch is 0 after a
+// failure, and for a missing key, whose deletion Redis would not push.
 func (g *Registrations) Add(ctx context.Context, keys []string) (epochs []uint64) {
 	ctx = send.Registering(ctx, send.AllKeys)
 	epochs = make([]uint64, len(keys))

@@ -35,7 +35,7 @@ func (sc *Scanner) unlink(ctx context.Context, keys []string) (removed int64, er
 
 // EmptyPrefix deletes the keys under a pending prefix on all servers, except tombstones and locks. It skips the slots
 // that earlier attempts have finished. version comes from Undelivered.BeginPrefix. After success, the caller calls
-// Swept.
+// Announcer.Swept, which flushes L1 on nodes that depend on the bus.
 func (sc *Scanner) EmptyPrefix(ctx context.Context, prefix string, version int) error {
 	if !sc.store.hasRedis() {
 		return nil
@@ -82,7 +82,7 @@ var globEscapes = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`
 // Limits of Scanner.List. A step is one SCAN, or one pipeline of CLUSTER GETKEYSINSLOT.
 const (
 	stepTime    = 3 * time.Millisecond // how long one SCAN should occupy Redis
-	minStepKeys = 2000                 // the smallest COUNT, about 1 ms; network jitter keeps COUNT here
+	minStepKeys = 2000                 // the smallest COUNT, about 1 ms, however slow the round trips are
 	maxStepKeys = 20_000
 
 	maxListedSlots = 256 // for more slots, SCAN is cheaper than CLUSTER GETKEYSINSLOT

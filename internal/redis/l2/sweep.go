@@ -56,7 +56,7 @@ type Cursors map[string]Cursor
 type Cursor struct {
 	Next uint64 `json:"next"`
 	Done bool   `json:"done,omitempty"`
-	Pass *pass  `json:"pass,omitempty"` // set only in the entry named passName; older releases drop it
+	Pass *pass  `json:"pass,omitempty"` // the state of the whole pass, only under the map key passName
 }
 
 const (
@@ -128,8 +128,8 @@ func (sc *Scanner) Sweep(ctx context.Context, w *Sweep) (done bool, err error) {
 	}
 }
 
-// survey asks all servers which slots they hold, which may need test keys. If w.Prefix is wider than a tracked prefix,
-// the test keys go under the tracked prefix, because the ACL may allow only that one.
+// survey asks all servers which slots they hold, which may need commands on made-up test keys. If w.Prefix is wider
+// than a tracked prefix, the test keys go under the tracked prefix, because the ACL may allow only that one.
 func (sc *Scanner) survey(ctx context.Context, w *Sweep) *servers.Survey {
 	prefix := w.Prefix
 	for _, tracked := range sc.store.Servers.Tracked() {

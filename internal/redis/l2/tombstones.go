@@ -46,7 +46,8 @@ type Tombstones struct {
 	logged     loggedTTLs
 }
 
-// The suffixes of companion keys, which belong to an item's key: its two tombstones, its note, and a key for probes.
+// The suffixes of companion keys, which belong to an item's key: its two tombstones, its note key (see Tombstones), and
+// a key for testing whether Redis still refuses commands.
 const (
 	lagSuffix   = ReservedPrefix + "lag"
 	GoneSuffix  = ReservedPrefix + "gone"
@@ -54,8 +55,8 @@ const (
 	ProbeSuffix = ReservedPrefix + "probe" // never written: see send.Client.RecheckRefusals
 )
 
-// EveryKey ends the name of a tombstone or note for a whole cache, which is prefix + suffix + EveryKey. Such a key
-// means that all keys under the prefix were deleted.
+// EveryKey ends the name of a tombstone or note key (see Tombstones) for a whole cache, which is prefix + suffix +
+// EveryKey. Such a key means that all keys under the prefix were deleted.
 const EveryKey = "*"
 
 // IsTombstone reports whether a key is a tombstone or a Lock, which must survive the deletion of its prefix.
@@ -63,7 +64,8 @@ func IsTombstone(key string) bool {
 	return strings.Contains(key, lagSuffix) || strings.Contains(key, GoneSuffix)
 }
 
-// noteTTL is the TTL of a note key. A note is deleted right after it is set, so the TTL matters only if that fails.
+// noteTTL is the TTL of a note key, whose invalidation makes nodes drop an item's last good value. The key is deleted
+// right after it is set, so the TTL matters only if that fails.
 const noteTTL = time.Minute
 
 // CompanionKey returns the name of a helper key, such as a tombstone, for an item's key. The name shares the key's
@@ -77,8 +79,9 @@ func CompanionKey(key, suffix string) string {
 	return name
 }
 
-// tombstoneKey returns the name of a key's tombstone or note, as all releases and lua.Replace compute it. It differs
-// from CompanionKey only for a key with a brace but no hash tag, whose tombstone is in another slot.
+// tombstoneKey returns the name of a key's tombstone or note key (see Tombstones), as all releases and lua.Replace
+// compute it. It differs from CompanionKey only for a key with a brace but no hash tag, whose tombstone is in another
+// slot.
 func tombstoneKey(key, suffix string) string {
 	if keyslot.HasHashTag(key) {
 		return key + suffix
@@ -98,15 +101,17 @@ func secondLagTombstone(key string) []string {
 	return nil
 }
 
-// A tombstoneBatch holds tombstones and notes to set. The value of each is its TTL in milliseconds.
+// A tombstoneBatch holds tombstones and note keys (see Tombstones) to set. The value of each is its TTL in
+// milliseconds.
 type tombstoneBatch struct {
 	names  []string
 	values []Setting
-	goneOf map[int]string // by index in names: the item's key, for each gone tombstone
-	ttls   []ttlEntry     // the TTLs of the gone tombstones, for the TTL log; no duplicates
+	goneOf map[int]string // by index in names: the item's key, for each FailSafe (gone) tombstone
+	ttls   []ttlEntry     // the distinct TTLs of the FailSafe tombstones, to be logged: see ttl_log.go
 }
 
-// noteGone records that the batch has a gone tombstone for a key of the cache with the given prefix.
+// noteGone records that the batch has a FailSafe tombstone with this TTL for the cache with this prefix, so that the
+// cache's TTL log lists the TTL: see ttl_log.go.
 func (m *tombstoneBatch) noteGone(prefix string, ttl time.Duration) {
 	if entry := (ttlEntry{prefix, ttl}); !slices.Contains(m.ttls, entry) {
 		m.ttls = append(m.ttls, entry)
@@ -236,8 +241,9 @@ func (t *Tombstones) writeOrWarn(ctx context.Context, m *tombstoneBatch) error {
 	return nil
 }
 
-// writeForKeys sets the tombstones of keys that are about to be deleted. It returns the keys, followed by the notes to
-// delete with them. gone is the minimum TTL of the gone tombstones, whatever the caches of this node need.
+// writeForKeys sets the tombstones of keys that are about to be deleted. It returns the keys, followed by the note keys
+// (see Tombstones) to delete with them. gone is the minimum TTL of the tombstones for FailSafe, whatever the caches of
+// this node need.
 func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.Duration) (withNotes []string, err error) {
 	var m tombstoneBatch
 	withNotes = slices.Clip(keys) // the first append copies the caller's slice
@@ -266,8 +272,8 @@ func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.
 	return withNotes, nil
 }
 
-// A Deletion says when a key was last deleted, according to its gone tombstones. FailSafe must not serve an older
-// value.
+// A Deletion says when a key was last deleted, according to its tombstones for FailSafe. FailSafe must not serve an
+// older value.
 type Deletion struct {
 	Until   localcache.Instant // the latest instant at which the key may have been deleted
 	Expired localcache.Instant // the same for a deletion whose tombstone may have expired: see ttl_log.go
@@ -322,8 +328,9 @@ type Emptied struct {
 	Lag, Gone time.Duration
 }
 
-// WriteForPrefixes writes the whole-cache tombstone and note for each of this node's caches whose prefix is chosen.
-// Call it both before and after deleting their keys. With only the first call:
+// WriteForPrefixes tells all nodes that this node's caches whose prefix is chosen are emptied. It writes a whole-cache
+// tombstone for a cache with FailSafe, and a note key (see Tombstones) for a cache with FailSafe or SourceLag. Call it
+// both before and after deleting their keys. With only the first call:
 //
 //  1. The tombstone is written, and the scan begins.
 //  2. A node reads k, which is not deleted yet, and keeps it as a last good value.

@@ -42,7 +42,7 @@ func ttlLogKey(prefix string) string {
 	return CompanionKey(prefix+GoneSuffix+EveryKey, ReservedPrefix+"ttls")
 }
 
-// A ttlEntry is one entry of a TTL log: the cache with this prefix has gone tombstones with this TTL.
+// A ttlEntry is one entry of a TTL log: the cache with this prefix has FailSafe tombstones with this TTL.
 type ttlEntry struct {
 	prefix string
 	ttl    time.Duration
@@ -69,8 +69,8 @@ func (l *loggedTTLs) writtenWithin(e ttlEntry, age time.Duration) bool {
 	return ok && localcache.Now().Sub(written) < age
 }
 
-// note records the result of writing an entry. If the ACL or the server does not allow the script, the entry counts as
-// written, because no later attempt would succeed.
+// note records the result of writing an entry to the TTL log. If the ACL or the server does not allow the script, the
+// entry counts as written, because no later attempt would succeed.
 func (l *loggedTTLs) note(e ttlEntry, began localcache.Instant, err error) {
 	if err != nil && !send.IsUnsupported(err) {
 		return
@@ -80,7 +80,8 @@ func (l *loggedTTLs) note(e ttlEntry, began localcache.Instant, err error) {
 	lists.Put(&l.written, e, began)
 }
 
-// beginRenewal reports false if another renewal of the entry has just begun.
+// beginRenewal records that a background write of a TTL log entry begins. It reports false if another began less than
+// ttlLogRenewal ago.
 func (l *loggedTTLs) beginRenewal(e ttlEntry) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -92,12 +93,14 @@ func (l *loggedTTLs) beginRenewal(e ttlEntry) bool {
 	return true
 }
 
-// renewLog returns the entries of the TTL log that a deletion must write together with its tombstones. It renews the
-// other entries in the background, if they are due.
+// renewLog returns the entries of the TTL log that a deletion must write together with its tombstones. An entry says
+// that a cache has FailSafe tombstones with a certain TTL. None is needed if this node wrote it within ttlLogRenewal,
+// or if the TTL is at least ttlLogLife.
 //
-// In a cluster, the log may be on a server that does not answer. So a deletion waits only for an entry that may have
-// expired. If the node exited before writing that entry, a reader would conclude from an expired tombstone that nothing
-// was deleted.
+// In a cluster, the log may be on a server that does not answer. So an entry that is still valid is renewed in the
+// background. The deletion waits only for an entry that may be missing or expired, because without it a reader would
+// conclude from an expired tombstone that nothing was deleted. While the circuit breaker of the log's server is open,
+// the entry is not written at all.
 func (t *Tombstones) renewLog(entries []ttlEntry) (awaited []ttlEntry) {
 	for _, e := range entries {
 		switch {

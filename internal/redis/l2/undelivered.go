@@ -26,7 +26,7 @@ type Waiting struct {
 // Undelivered is a queue of pending invalidations, which a background loop retries until they are accepted. A Store has
 // two: deletions that wait for Redis, and announcements that wait for the bus.
 //
-// A failed write is queued as a deletion, which at worst costs a load. Queuing the value would be unsafe:
+// A failed write is queued, if at all, as a deletion, which at worst costs a load. Queuing the value would be unsafe:
 //
 //  1. This node's Set of k fails, and is queued.
 //  2. Another node sets a newer value.
@@ -61,7 +61,7 @@ type Undelivered struct {
 // A pendingKey is a key whose deletion or announcement waits in the queue.
 type pendingKey struct {
 	version   int       // incremented each time the key is queued again: see complete
-	remaining int       // deletions still to send: see QueueDelete
+	remaining int       // how many more times to send it; 2 after a failed write: see QueueDelete
 	denied    time.Time // when the ACL last denied the deletion
 
 	// inFlight means that the caller has left, but its deletion is still running and will queue the key again if it
@@ -89,8 +89,8 @@ type pendingPrefix struct {
 // removed so that other nodes do not wait for it.
 type pendingMarker struct {
 	key       string
-	stays     time.Duration // 0 deletes the key; otherwise the key stays with this TTL, as a dirty Lock does
-	remaining int           // attempts left; one is too few, because it may overtake the command that sets the marker
+	stays     time.Duration // 0 deletes the key; otherwise it gets this TTL, which passes on Lock.Dirty
+	remaining int           // attempts left; the first may overtake the command that sets the marker
 }
 
 // An inFlightKey is a key with running deletions.
@@ -171,7 +171,9 @@ func (u *Undelivered) enqueue(pending pendingKey, keys ...string) (queued bool) 
 func (u *Undelivered) enqueueMarker(key, marker string, stays time.Duration) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if p := u.markers[marker]; p != nil { // the loop's own attempt may have failed, so do not end its backoff
+	// The marker is queued already, perhaps because the redelivery loop has just failed to remove it. Do not wake the
+	// loop, or it would retry without a pause.
+	if p := u.markers[marker]; p != nil {
 		p.remaining = markerAttempts
 	} else if len(u.markers) < maxMarkers {
 		u.Waiting.Add(1)
@@ -275,7 +277,7 @@ func (u *Undelivered) addPrefix(prefix string) {
 }
 
 // covering returns the pending prefix whose deletion includes a key, or nil. Deleting a prefix never includes
-// tombstones and locks. The caller holds the lock.
+// tombstones, locks, or the slots that it has already finished. The caller holds the lock.
 func (u *Undelivered) covering(key string) *pendingPrefix {
 	for prefix, p := range u.prefixes {
 		if strings.HasPrefix(key, prefix) && !IsTombstone(key) && !p.swept.Has(tracking.Slot(key)) {
@@ -322,7 +324,7 @@ func (u *Undelivered) complete(d deletion, overwritten bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	p := u.keys[d.name]
-	if p != nil && !overwritten && !p.denied.IsZero() { // the permission has been granted, so retry everything
+	if p != nil && !overwritten && !p.denied.IsZero() { // the ACL allows a deletion that it denied, so retry all
 		for _, other := range u.keys {
 			other.denied = time.Time{}
 		}

@@ -20,8 +20,8 @@ type command func(context.Context, rueidis.Client) (ok bool, err error)
 type keyWrite struct {
 	key, operation string
 	bytes          int  // the size of the values that the command carries
-	overwrites     bool // the write is unconditional, so it can replace a denied deletion
-	optional       bool // an ACL denial stops only this script's feature: see send.OptionalScripts
+	overwrites     bool // the write is unconditional, so it can replace a pending deletion that the ACL denies
+	optional       bool // if the ACL denies this script, other writes still count as allowed: see send.OptionalScripts
 	do             command
 	late           func(error) // gets the command's error, or nil, if the caller has left
 }
@@ -91,7 +91,7 @@ func (r *Store) writeAsync(ctx context.Context, w keyWrite, redis rueidis.Client
 }
 
 // abandon waits in the background for a command whose caller leaves, and returns the error for that caller. When the
-// command ends, abandon evicts and announces the key again. Otherwise:
+// command ends, abandon evicts the key again, unless Redis pushes it anyway, and announces it again. Otherwise:
 //
 //  1. The caller times out, and evicts and announces k.
 //  2. A node fetches the old value, and caches it.
