@@ -25,7 +25,7 @@ var errUnread = errors.New("the server sent more than the reply")
 var infoServer = []string{"INFO", "server"}
 
 // Ask asks the server of a new connection for its run ID and role. Nothing else may use the connection meanwhile. Ask
-// authenticates if there are credentials. After an error, the connection is unusable.
+// authenticates if there are credentials. After an error that is not the server's reply, the connection is unusable.
 func Ask(ctx context.Context, conn net.Conn, username, password string) (ID, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	id, err := identify(ctx, conn, username, password)

@@ -12,10 +12,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// A Client is a rueidis.Client that sends commands to the server that its Pinned currently points to. It retries a
-// command that no server has executed, until its retry timeout or the caller's context ends. Calls that take a
-// connection for themselves (Dedicated, streams, subscriptions, blocking commands) are not retried. After a failover,
-// such calls fail within Options.Timeout.
+// A Client is a rueidis.Client that sends commands to the server that its Pinned currently points to. Unless
+// Options.Fixed is set, Do and DoMulti retry a command that was refused with READONLY, or not sent because the address
+// led to the wrong server. They do so until the retry timeout or the caller's context ends. Pub/Sub commands and the
+// other methods are not retried. After a failover, calls that hold a connection (Dedicated, streams, subscriptions,
+// blocking commands) fail within Options.Timeout.
 type Client struct {
 	pinned       *Pinned
 	retryTimeout time.Duration

@@ -75,7 +75,8 @@ func newConnector(option rueidis.ClientOption, eager bool, connect connectFunc) 
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.pool.init(c, &option)
-	// Type pool closes idle exclusive connections only where it can count them. Elsewhere rueidis must do that.
+	// c.pool can count and close idle exclusive connections only for a single server with auto-pipelining. For any
+	// other client, turn on rueidis's own cleanup.
 	poolTrims := c.single && c.pipelining
 	if !poolTrims && option.BlockingPoolCleanup == 0 {
 		option.BlockingPoolCleanup, option.BlockingPoolMinSize = 2*trimInterval, int(c.pool.base)

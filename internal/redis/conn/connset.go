@@ -39,7 +39,9 @@ func (p *Pinned) newConnSet(server ID) (conns *connSet, err error) {
 // connect returns a connSet whose connections come from dial. It dials none yet.
 func (p *Pinned) connect(dial func(context.Context) (*conn, error)) (*connSet, error) {
 	option := p.options.Redis
-	option.AlwaysPipelining = false // exclusive connections are faster without it; for shared ones, see callContext
+	// A connection that serves one call at a time is faster without pipelining. Shared connections pipeline anyway: see
+	// callContext.Deadline.
+	option.AlwaysPipelining = false
 	redis, err := newConnector(option, false, func(ctx context.Context, _ rueidis.ClientOption) (*conn, error) {
 		return dial(ctx)
 	})
@@ -75,7 +77,7 @@ func (conns *connSet) release() {
 }
 
 // drain closes the connections of a retired connSet once no call uses them. Running calls may go on while the server
-// may still be the primary, that is, until t ends. They then get timeout to finish.
+// may still be the primary, that is, until the term t ends. They then get timeout to finish.
 func (conns *connSet) drain(t *term, timeout time.Duration) {
 	for conns.isBusy() && t.ended.Err() == nil {
 		_ = background.Wait(t.ended, conns.idle)

@@ -10,7 +10,8 @@
 //
 // # Guarantees
 //
-//   - A [Client] uses a connection only after the server has reported its run ID and its role.
+//   - A [Client] uses a connection only after it has asked the server for its run ID and its role. With AlwaysRESP2 it
+//     does not ask, because a proxy may close the connection.
 //   - While the tracking connection is live ([Pinned.Live]), a new command runs on that connection's server, or fails.
 //   - Otherwise a command runs on a server that was a primary when the connection was opened.
 //   - A command is retried only if no server has executed it: it was never sent, or it was refused with READONLY.

@@ -24,8 +24,8 @@ func Identify(ctx context.Context, option rueidis.ClientOption) (ID, error) {
 // errCredentials means that the server was not identified, because AuthCredentialsFn failed.
 var errCredentials = errors.New("no credentials")
 
-// dialAndIdentify dials as rueidis would, and identifies the server. If only the identification fails, it returns both
-// the connection and the error. The option must come from ShareCredentials.
+// dialAndIdentify dials as rueidis would, and identifies the server unless AlwaysRESP2 is set. If only the
+// identification fails, it returns both the connection and the error. The option must come from ShareCredentials.
 func dialAndIdentify(ctx context.Context, option *rueidis.ClientOption) (*conn, error) {
 	raw, err := Dial(ctx, *option)
 	if err != nil {

@@ -20,9 +20,9 @@ type Options struct {
 	// server.
 	Timeout time.Duration
 
-	// Doubt is called when the live tracking connection seems to be on the wrong server: its server has refused a
-	// write, or the address now leads to another primary. Doubt should make the tracker reconnect. It runs on the
-	// goroutine of a command, possibly several times. Default: none.
+	// Doubt is called when the live tracking connection seems to be on the wrong server: its server has refused a write
+	// with READONLY, or the address now leads to another primary. Doubt should make the tracker reconnect. It runs on
+	// the goroutine of a command, possibly several times. Default: none.
 	Doubt func(evidence error)
 
 	// Fixed means that the address belongs to one server, like an address from a cluster or a sentinel.
@@ -149,8 +149,8 @@ func (p *Pinned) rotate(server ID, t *term) {
 	}
 }
 
-// endTerm starts a new term, and returns the one that has ended. The subscriptions, and the calls on retired connSets,
-// then have Options.Timeout to finish.
+// endTerm records that the server was demoted or replaced: it starts a new term (see that type), and returns the old
+// one. The subscriptions, and the calls on retired connSets, then have Options.Timeout to finish.
 func (p *Pinned) endTerm() (ended *term) {
 	ended = p.term.Swap(newTerm())
 	if subscriptions := ended.close(); subscriptions != nil {
@@ -165,8 +165,9 @@ func (p *Pinned) retire(conns *connSet, t *term) {
 	p.retired.Go(func() { conns.drain(t, p.options.Timeout) })
 }
 
-// onReadOnly handles a READONLY reply, which shows that the server was demoted. It replaces the connections, and asks
-// for a new tracking connection.
+// onReadOnly handles a READONLY reply, which shows that the server was demoted. It replaces the connections and, if the
+// tracking connection is live, asks for a new one. It does nothing if conns is not the current connSet, or with
+// Options.Replica.
 func (p *Pinned) onReadOnly(conns *connSet, refusal error) {
 	p.mu.Lock()
 	demoted := p.current.Load() == conns && !p.options.Replica

@@ -64,8 +64,9 @@ func (p *Pinned) onTrackingDial(c *conn, err error) {
 	}
 }
 
-// Live records that the latest tracking connection is live, and that its server is a primary. After Live returns, no
-// command starts on another server. Call it before L1 caches anything under the new connection. Otherwise:
+// Live records that the latest tracking connection is live, and that its server is a primary (unless Options.Replica is
+// set). After Live returns, no command starts on another server. Call it before L1 caches anything under the new
+// connection. Otherwise:
 //
 //  1. After a failover, the tracking connection reaches the new primary.
 //  2. A read on an old data connection gets the old primary's value, and L1 caches it.

@@ -26,8 +26,9 @@ const (
 	trimInterval = 20 * time.Second
 )
 
-// A pool grows and shrinks rueidis's pool of exclusive connections. rueidis's own cleanup would block all users of its
-// pool for one round trip per closed connection, and would also close connections that steady traffic needs.
+// A pool grows and shrinks rueidis's pool of exclusive connections, each of which serves one call at a time. rueidis's
+// own cleanup would block all users of its pool for one round trip per closed connection, and would also close
+// connections that steady traffic needs.
 type pool struct {
 	owner       *connector
 	base        int32 // connections that stay open without traffic
@@ -38,7 +39,7 @@ type pool struct {
 	busy atomic.Int32 // callers that hold a connection or wait for one
 	peak atomic.Int32 // the highest value of busy since the last trim
 
-	dedicating atomic.Int32 // running calls of rueidis's Dedicate
+	dedicating atomic.Int32 // running calls of rueidis's Dedicate, whose dials the pool must count: see counts
 
 	mu      sync.Mutex
 	dials   int            // running background dials; never fewer than len(waiting)

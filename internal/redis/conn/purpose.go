@@ -33,11 +33,14 @@ func purposeOf(ctx context.Context) purpose {
 	return p
 }
 
-// A callContext carries a purpose. It also keeps one caller's deadline from closing a shared connection.
+// A callContext tells the dial function whether a call of rueidis may dial: see purpose. It also keeps one caller's
+// deadline from closing a shared connection.
 type callContext struct {
 	context.Context
 	purpose purpose
-	never   <-chan struct{} // from the connector, because a package-level channel would stop a synctest bubble's clock
+	// never is a channel that is never closed: see Done. It comes from the connector, because waiting on a
+	// package-level channel would stop the fake clock of testing/synctest.
+	never <-chan struct{}
 }
 
 // withPurpose returns the context for one call of rueidis.

@@ -11,7 +11,7 @@ import (
 type fromPrimaryKey struct{}
 
 // FromPrimary returns a context for reads whose replies count only if the server reports, in the same round trip, that
-// it is a primary.
+// it is a primary. A cluster client, and a Pinned with Options.Replica, skip that check.
 func FromPrimary(ctx context.Context) context.Context {
 	return context.WithValue(ctx, fromPrimaryKey{}, true)
 }
@@ -19,9 +19,10 @@ func FromPrimary(ctx context.Context) context.Context {
 // IsFromPrimary reports whether ctx comes from FromPrimary.
 func IsFromPrimary(ctx context.Context) bool { return ctx.Value(fromPrimaryKey{}) != nil }
 
-// needsRoleCheck reports whether to send ROLE with the commands: because ctx comes from FromPrimary, or because no live
-// tracking connection is checking the role. A cluster client never needs the check, because any node might answer ROLE,
-// and a cluster's replica redirects reads anyway.
+// needsRoleCheck reports whether to send ROLE with the commands: because ctx comes from FromPrimary, or because they
+// can be retried and no live tracking connection is checking the role. With Options.Replica, the caller checks the
+// role. A cluster client never needs the check, because any node might answer ROLE, and a cluster's replica redirects
+// reads anyway.
 func (c *Client) needsRoleCheck(ctx context.Context, conns *connSet, commands []rueidis.Completed) bool {
 	p := c.pinned
 	if conns.cluster || p.options.Replica {
@@ -41,8 +42,8 @@ func (p *Pinned) avoidUnsafeRole(server ID) {
 	p.identified.Store(true)
 }
 
-// sendWithRoleCheck sends ROLE and then copies of the commands. A demoted server still answers reads, with outdated
-// data. Its replies are dropped, so that the commands can be retried.
+// sendWithRoleCheck sends ROLE, or HELLO where ROLE may be denied or unsafe, and then copies of the commands. A demoted
+// server still answers reads, with outdated data. Its replies are dropped, so that the commands can be retried.
 func (p *Pinned) sendWithRoleCheck(
 	ctx context.Context, conns *connSet, commands []rueidis.Completed,
 ) []rueidis.RedisResult {

@@ -74,7 +74,7 @@ func (all *issuers) dial(ctx context.Context, to rueidis.ClientOption) (net.Conn
 		_ = c.Close()
 		return nil, s.err
 	}
-	return c, nil // the handshake gets any other error from AuthCredentialsFn
+	return c, nil // rueidis's handshake reports any other error of AuthCredentialsFn: see session.credentials
 }
 
 // join returns the issuer for a new connection.
@@ -181,7 +181,7 @@ func Rejected(remote net.Addr, refusal error) {
 	}
 	g := s.current.Load()
 	s.issuer.reject(g)
-	if g != s.first { // a failed handshake is reported by its dial
+	if g != s.first { // log only a rejected renewal: a rejected handshake already fails its dial
 		s.issuer.warn(s.ctx, refusal)
 	}
 }

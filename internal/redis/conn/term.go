@@ -28,7 +28,7 @@ func newTerm() *term {
 	return t
 }
 
-// acquireSubscriptions is acquire for the commands of Pub/Sub.
+// acquireSubscriptions returns the connSet for Pub/Sub commands. The caller must call its release.
 func (p *Pinned) acquireSubscriptions() *connSet {
 	for p.hasAddress() && !p.closed.Load() {
 		conns := p.subscriptionsOf(p.term.Load())
