@@ -15,13 +15,14 @@ import (
 const maxAnnounced = 4096
 
 // announceGenerations publishes on the bus an invalidation of each tag whose generation a write has found in Redis. It
-// skips the generations that this node has announced before.
+// skips the generations that this node has announced before. A tag without a generation (the zero Generation) is
+// announced every time. It does nothing if Redis pushes the invalidations, or is embedded.
 //
 // Other nodes may still use an earlier generation, and would not notice a write under the new generation. Redis may
-// have evicted the earlier generation, or its replacement may not be announced yet. The zero Generation means that the
-// tag has none.
+// have evicted the earlier generation, or its replacement may not be announced yet.
 func (x *Index) announceGenerations(ctx context.Context, byName map[string]Generation) error {
-	// Each embedded store has its own generations, and an announcement would make the other nodes delete theirs.
+	// An embedded store is an in-process Redis. Each has its own generations, and an announcement would make the other
+	// nodes delete theirs.
 	if !x.Unpushed || x.Embedded {
 		return nil
 	}
@@ -52,7 +53,8 @@ func (x *Index) announceGenerations(ctx context.Context, byName map[string]Gener
 
 // Translate applies a bus invalidation from a node that uses another Redis, or none, and so has other generations. A
 // node with Redis announces the item's location, and a node without Redis announces the item's own tag. Translate
-// invalidates the same item on this node. It reports whether the key names an item.
+// invalidates the same item on this node. With Redis, it queues the item's deletion, and only if the cache has a
+// loader. It reports whether the key names an item.
 func (x *Index) Translate(full string) (isItem bool) {
 	location, located := strings.CutPrefix(full, x.Items.Prefix)
 	key, isOwnTag := strings.CutPrefix(full, x.TagKeys.Full(ownName("")))
@@ -75,9 +77,9 @@ func (x *Index) Translate(full string) (isItem bool) {
 	return true
 }
 
-// awaitPeers waits for other nodes' bus messages, on a client with an embedded store and RequireBus. Only a read with
-// its own staleness bound, with BypassL1, or inside a loader waits. Call awaitPeers before sending pending deletions,
-// because a message may queue another deletion.
+// awaitPeers waits for other nodes' bus messages, on a client with an in-process Redis (an embedded store) and
+// RequireBus. Only a read with its own staleness bound, with BypassL1, or inside a loader waits. Call awaitPeers before
+// sending pending deletions, because a message may queue another deletion.
 func (x *Index) awaitPeers(ctx context.Context, r Reader) {
 	const ownBound = readthrough.Bounded | readthrough.BypassL1
 	if x.Embedded && r.asksRedis() && (r.Options.Flags&ownBound != 0 || inflight.CallOf(ctx) != nil) {

@@ -23,14 +23,14 @@ var knownOptions = readthrough.Options{
 
 // Delete calls do with the locations of items, and also deletes the items wherever other releases store them.
 //
-// Delete deletes under the generations in L1 while it reads the generations in Redis. If they differ, it calls do
-// again. The order of the deletion and the read does not matter, because both follow the change of the database. Delete
-// creates no generation: a tag without a generation has no items.
+// If L1 holds all generations, Delete deletes under them while it reads the generations in Redis. If they differ, or L1
+// lacks one, it deletes under those in Redis. The order of the deletion and the read does not matter, because both
+// follow the change of the database. Delete creates no generation: a tag without a generation has no items.
 //
 // do and Delete return an error if the whole deletion is rejected, and otherwise nil or one result per item.
 // Delete must not be called without Redis.
 func (x *Index) Delete(ctx context.Context, keys []string, do func(locations []string) ([]error, error)) ([]error, error) {
-	defer x.changes.Add(1) // changes the throwaway generation: see Write
+	defer x.changes.Add(1) // so that reads in an outage stop finding the old values: see throwaway
 	taggings, err := x.taggingsOf(keys)
 	if err != nil {
 		return nil, err
@@ -49,7 +49,7 @@ func (x *Index) Delete(ctx context.Context, keys []string, do func(locations []s
 	known, inL1 := x.readL1(ctx, names)
 	if inL1 {
 		d.deleteUnder(&known)
-	} else { // this fills L1 for the next deletion
+	} else { // read the generations into L1, so that the next deletion need not wait for them
 		learning.Go(func() { x.readInto(ctx, &known, names, knownOptions) })
 	}
 	asking.Wait()

@@ -68,7 +68,8 @@ type Index struct {
 	// its own.
 	Redis Redis
 
-	// Inputs has the derived values that have read items. It is nil on a client without Redis.
+	// Inputs records which derived values have read which items, so that a write can invalidate those values. It is nil
+	// on a client without Redis.
 	Inputs *deps.Index
 
 	// Renew replaces the generations of tags on all nodes.
@@ -77,7 +78,7 @@ type Index struct {
 	// Unpushed means that the invalidations of generations come over a bus, and not from Redis: see bus.go.
 	Unpushed bool
 
-	// Embedded means that Redis is an embedded store.
+	// Embedded means that Redis is an in-process emulator (an embedded store), which other processes do not share.
 	Embedded bool
 
 	// Watermark returns the instant up to which a client without Redis has applied all bus messages. It is nil if the
@@ -88,7 +89,9 @@ type Index struct {
 	Restores  bool // the cache has Load or LoadMany: see node.LoaderInfo
 	LeaseTTL  time.Duration
 
-	changes atomic.Uint64 // this node's writes and invalidations that Generations.Changes omits: see throwaway
+	// changes counts this node's writes and invalidations that Generations.Changes omits. Each makes the items that
+	// were cached during an outage, or without Redis, unreachable: see throwaway.
+	changes atomic.Uint64
 
 	mu        sync.Mutex
 	announced map[Generation]bool // the generations that this node has announced on the bus
@@ -103,8 +106,8 @@ func tagName(tag string) string {
 	return tag
 }
 
-// ownName returns the name of the tag that only this item has, on a client without Redis. With Redis, it names the
-// item's registry key.
+// ownName returns the name of the tag that only this item has, on a client without Redis. With Redis, it names the key
+// that lists the item's tags in each release of the program: see registry.go.
 func ownName(key string) string { return ownHead + key }
 
 const ownHead = all + "="
@@ -116,7 +119,8 @@ func (x *Index) checkTag(tag string) error {
 	return nil
 }
 
-// namesOf returns the distinct names of an item's tags, without the tag "*" that every item has.
+// namesOf returns the distinct names of an item's tags, without the tag "*" that every item has. On a client without
+// Redis, they include the item's own tag: see ownName.
 func (x *Index) namesOf(key string) ([]string, error) {
 	names, err := x.userNamesOf(key)
 	if err == nil && x.Redis == nil {

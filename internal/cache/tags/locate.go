@@ -24,8 +24,9 @@ type Reader struct {
 func (r Reader) asksRedis() bool { return r.Options.Flags&readthrough.BypassRedis == 0 }
 
 // Locate returns where an item is stored now, within the reader's staleness bound. It first sends the item's pending
-// deletion, if there is one. A location found before that could be an older location, which the deletion does not
-// clear.
+// deletion, if there is one and the read may use Redis. A location found before that could be an older location, which
+// the deletion does not clear. While Redis is unavailable, a read with a loader gets a substitute location: see
+// throwaway.
 func (x *Index) Locate(ctx context.Context, key string, r Reader) (location string, err error) {
 	var place Place
 	if err := x.LocateItem(ctx, key, r, &place); err != nil {
@@ -192,7 +193,8 @@ func (x *Index) locateMany(
 	return locations, failures, read, knownMiss
 }
 
-// generationsOf reads the generations of tags. It creates those that do not exist yet.
+// generationsOf reads the generations of tags. It creates those that do not exist yet, unless the read must not write
+// to Redis.
 func (x *Index) generationsOf(ctx context.Context, names []string, o readthrough.Options) reading {
 	if x.Redis == nil {
 		o = x.localOptions(o)
@@ -243,7 +245,8 @@ func (x *Index) readInto(ctx context.Context, read *reading, names []string, o r
 func (x *Index) createInto(ctx context.Context, read *reading, names []string, o readthrough.Options) {
 	created, err := x.create(ctx, names)
 	if o.Flags&readthrough.Warming != 0 {
-		// A warming read must leave the generations in L1, so read them back below instead of in the background.
+		// A read that warms L1 must not return before L1 holds the generations. So read them back below, and not in the
+		// background.
 		clear(created)
 	}
 	for name, g := range created {
@@ -258,8 +261,8 @@ func (x *Index) createInto(ctx context.Context, read *reading, names []string, o
 		if err != nil {
 			read.failed[name] = x.Node.Unavailable(x.TagKeys.Cache, err)
 		} else {
-			// The new generation was deleted at once. Use a private one, as if this read came just before that
-			// deletion.
+			// The new generation was deleted at once. Use a random one that no other read shares, as if this read came
+			// just before that deletion.
 			read.found[name] = NewGeneration()
 		}
 	}

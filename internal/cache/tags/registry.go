@@ -21,7 +21,8 @@ import (
 // A load begins after its tagging was registered, so every later deletion finds its location. If a deletion read the
 // registry key earlier, the database had changed before the load began.
 
-// taggingOf returns this release's tagging of an item.
+// taggingOf returns the item's tags in this release of the program as one string, its tagging: "*" and the sorted,
+// escaped names, joined by "&".
 func (x *Index) taggingOf(key string) (string, error) {
 	names, err := x.namesOf(key)
 	escaped := lists.Map(names, url.QueryEscape)
@@ -54,7 +55,9 @@ func namesIn(tagging string) (names []string) {
 
 func (x *Index) registryKey(key string) string { return x.TagKeys.Full(ownName(key)) }
 
-// Register records locations before loaded values are stored there. It implements readthrough.Registry.
+// Register records the tags of items in Redis before loaded values are stored at their locations, so that other
+// releases can find and delete those values. It skips an item while the circuit breaker of its registry key's server is
+// open. It implements readthrough.Registry.
 func (x *Index) Register(ctx context.Context, locations []string, ttls []time.Duration) error {
 	var keys, taggings []string
 	var wanted []time.Duration
@@ -70,8 +73,9 @@ func (x *Index) Register(ctx context.Context, locations []string, ttls []time.Du
 	return cmp.Or(x.register(ctx, keys, taggings, wanted)...)
 }
 
-// register adds each item's tagging to its registry key, and returns one result per key. It fails only on network
-// errors. So an ACL user that may not run scripts can still call Set, which needs none.
+// register adds each item's tags (its tagging) to the Redis key that lists them for all releases, and returns one
+// result per key. It fails only on network errors. So an ACL user that may not run scripts can still call Set, which
+// needs none.
 func (x *Index) register(ctx context.Context, keys, taggings []string, ttls []time.Duration) []error {
 	if len(keys) == 0 {
 		return nil
@@ -113,8 +117,8 @@ func (x *Index) deleteElsewhere(ctx context.Context, keys, own []string, registe
 	return failures
 }
 
-// findInRedis returns the Redis key of each item under its tagging. If a tag has no generation, nothing is stored under
-// that key.
+// findInRedis returns the Redis key of each item under the given tags (see taggingOf) and their generations in Redis.
+// If a tag has no generation, nothing is stored under that key.
 func (x *Index) findInRedis(ctx context.Context, keys, taggings []string) (found []string, failures []error, generations map[string]Generation) {
 	tags := lists.Map(taggings, namesIn)
 	read := x.readRedis(ctx, distinct(slices.Concat(tags...)))

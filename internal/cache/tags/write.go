@@ -32,14 +32,15 @@ const (
 // writerOptions are the options for reading the current generations, as Fresh does, even while the cache is bypassed.
 var writerOptions = readthrough.Options{Flags: readthrough.Bounded | readthrough.ForWrite, Staleness: readpolicy.Fresh}
 
-// Write calls do with the current locations of the items and their indexes in keys. It also deletes the items wherever
-// other releases store them. ttls bounds the TTL of each written value.
+// Write calls do with the current locations of the items and their indexes in keys. Except for Touch, it also deletes
+// the items wherever other releases store them. ttls bounds the TTL of each written value.
 //
 // do and Write return an error if the whole write is rejected, and otherwise nil or one result per item.
 // Write must not be called without Redis.
 func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []time.Duration,
 	do func(locations []string, indexes []int) ([]error, error)) (failures []error, err error) {
-	// Change the throwaway generation, so that reads in the next outage do not find values from before this write.
+	// Change the generation that reads use while Redis is unavailable (see throwaway). Otherwise reads in the next
+	// outage could find values from before this write.
 	defer x.changes.Add(1)
 	taggings, err := x.taggingsOf(keys)
 	if err != nil {
@@ -115,7 +116,7 @@ func (x *Index) deleteLater(key string, cause error) error {
 
 // queueDeletion queues the deletion of an item, and evicts it on this node. It reports false if the deletion is lost.
 func (x *Index) queueDeletion(key string) (queued bool) {
-	x.changes.Add(1) // during an outage, readers must stop using the current throwaway location
+	x.changes.Add(1) // so that reads in an outage stop finding the old value: see throwaway
 	key = strings.Clone(key)
 	queued = x.Redis.QueueLookup(x.itemName(key), func(ctx context.Context) (string, error) {
 		found, generations, err := x.findForDeletion(ctx, key)
