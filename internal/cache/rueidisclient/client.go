@@ -63,7 +63,8 @@ func New(config Config) (*Client, error) {
 const unknownVersion = "this version of rueidis is unknown, so Redis answers every DoCache: " +
 	"upgrade nearcache, or use the rueidis of its go.mod"
 
-// warnOfUnknownVersion logs a failure of rueidismsg.Check.
+// warnOfUnknownVersion logs a warning if package rueidismsg cannot build replies for the linked version of rueidis. L1
+// then answers no DoCache.
 func warnOfUnknownVersion(logger *slog.Logger) {
 	if err := rueidismsg.Check(); err != nil {
 		logger.WarnContext(usercode.Advice(context.Background()),
@@ -105,8 +106,9 @@ func (r *Client) DoCache(ctx context.Context, command rueidis.Cacheable, ttl tim
 	return r.doCacheWithRetries(ctx, command, at, ttl)
 }
 
-// doCacheWithRetries is DoCache without the shortcut of Hit. at is the index of the only key, or 0.
-// Each attempt starts over: it looks at L1 again, finds the key's current server, and takes a new token.
+// doCacheWithRetries is DoCache without its fast path for hits. at is the index of the only key, or 0. Each attempt
+// starts over: it looks at L1 again, and finds the key's current server. So an invalidation during a failed attempt
+// does not keep the next reply out of L1.
 func (r *Client) doCacheWithRetries(
 	ctx context.Context, command rueidis.Cacheable, at int, ttl time.Duration,
 ) rueidis.RedisResult {

@@ -10,7 +10,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// A dedicatedClient is a passThrough for a dedicated connection. The writes of its transactions take effect at EXEC.
+// A dedicatedClient wraps a dedicated connection, and evicts from L1 the keys that its commands write. For a command
+// after MULTI, it does so at EXEC, when Redis runs the command.
 type dedicatedClient struct {
 	rueidis.DedicatedClient
 	parent      *passThrough

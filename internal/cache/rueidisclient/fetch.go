@@ -25,7 +25,7 @@ type remoteRead struct {
 	ttl   time.Duration
 	index int // the read's position in the call's results
 
-	miss       *dropin.Miss   // nil if L1 does not cache the command
+	miss       *dropin.Miss   // nil for MGET, and if L1 does not cache the command
 	flight     *replyFlight   // nil if other readers cannot share this read
 	elements   []*dropin.Miss // for MGET, one miss for each key, instead of miss
 	checksRole bool           // tracking is too far behind, so the server must confirm that it is a primary
@@ -43,7 +43,8 @@ func (r *Client) build(parts []string, at int) rueidis.Completed {
 	return r.B().Arbitrary(parts[:at]...).Keys(parts[at]).Args(parts[at+1:]...).ReadOnly()
 }
 
-// appendQuestions appends PTTL and the Questions of each miss whose reply L1 will cache. A miss may be nil.
+// appendQuestions appends the commands that tell when a reply expires, for each miss whose reply L1 will cache. These
+// are PTTL and the miss's Questions, such as HPTTL. A miss may be nil.
 func (r *Client) appendQuestions(commands rueidis.Commands, misses ...*dropin.Miss) rueidis.Commands {
 	for _, m := range misses {
 		if m != nil && m.Fills {
@@ -87,8 +88,8 @@ func (r *Client) send(ctx context.Context, s *servers.Server, all []remoteRead, 
 	return false
 }
 
-// roundTrip sends reads in one pipeline, each after its PTTL and Questions, and sets their results. It returns the
-// results of all commands in the pipeline.
+// roundTrip sends reads in one pipeline, each after its TTL commands (see appendQuestions), and sets their results. It
+// returns the results of all commands in the pipeline.
 func (r *Client) roundTrip(
 	ctx context.Context, redis rueidis.Client, all []remoteRead, some []int,
 ) []rueidis.RedisResult {
@@ -133,7 +134,8 @@ func (r *Client) askOwners(ctx context.Context, all []remoteRead) {
 	})
 }
 
-// fetch sends reads to Redis, sets their results, passes the replies to L1, and ends their flights.
+// fetch sends reads to Redis, sets their results, passes the cacheable replies to L1, and wakes the readers that share
+// them.
 func (r *Client) fetch(ctx context.Context, all []remoteRead) {
 	first, operation := &all[0], "PIPELINE"
 	if len(all) == 1 {
@@ -181,7 +183,8 @@ func (r *Client) deliver(ctx context.Context, read *remoteRead) {
 	}
 }
 
-// deliverMessage is Cache.Deliver for a message and its error. It writes the expiry into the message, for CacheTTL.
+// deliverMessage offers the reply to a miss to L1, and returns the cached reply or nil: see dropin.Cache.Deliver. It
+// writes the expiry into the message, so that the caller's CacheTTL works as with rueidis.
 func (r *Client) deliverMessage(
 	m *dropin.Miss, message *rueidis.RedisMessage, err error, shard *localcache.Shard, moment int64,
 ) *dropin.CachedReply {

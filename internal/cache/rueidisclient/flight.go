@@ -52,15 +52,17 @@ func (r *Client) joinOrLead(read *remoteRead, q *dropin.Query) (joined bool) {
 // watermarkTooOld reports whether the invalidations from s lag by more than the read's staleness bound.
 func watermarkTooOld(s *servers.Server, q *dropin.Query) bool { return s.Shard.AsOf() < q.NotBefore }
 
-// finish ends the flight and the miss of a read, unless they have ended. If the flight is not marked as answered, its
-// other readers start over.
+// finish wakes the readers that share a read's round trip (its flight), and ends the read's miss. A second call does
+// nothing. If the flight is not marked as answered, those readers start over.
 func (r *Client) finish(read *remoteRead) {
 	if read.flight != nil {
 		r.flights.Publish(read.flight, "", func(*flightResult) {})
 		r.flights.Remove(read.flight)
 	}
 	if read.miss != nil {
-		r.replies.End(read.miss) // last, so that Overtaken stays correct for any reader that can still join
+		// End the miss last. Until the flight is removed, a joining reader asks Overtaken whether the program has seen
+		// newer data than this reply, and only a running miss records that.
+		r.replies.End(read.miss)
 	}
 }
 

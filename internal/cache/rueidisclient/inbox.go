@@ -12,8 +12,8 @@ import (
 // An inbox holds the Pub/Sub messages that have arrived, while their handler runs on another goroutine.
 //
 // A message may announce a write, so later reads must see all earlier writes, unless the channel is under
-// UnorderedPrefixes. drain therefore calls Synchronize, but only once for all messages that wait together. Otherwise a
-// handler that reads would take a round trip for each message, and never catch up.
+// UnorderedPrefixes. drain ensures that with dropin.Cache.Synchronize, but calls it only once for all messages that
+// wait together. Otherwise a handler that reads would take a round trip for each message, and never catch up.
 type inbox struct {
 	replies *dropin.Cache
 

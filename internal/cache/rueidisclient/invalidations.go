@@ -23,8 +23,9 @@ type Invalidations struct {
 	logger   *slog.Logger
 	logLimit ratelimit.Limit
 
-	// ownTracking says that the data connections track as in rueidis, and report the invalidations.
-	// Otherwise the tracking connection reports every key under the prefixes.
+	// ownTracking is set if ClientTrackingOptions has OPTOUT or BCAST. The data connections then turn on tracking
+	// themselves, as in rueidis, and the callback gets their invalidations. Otherwise it gets those of nearcache's
+	// tracking connection.
 	ownTracking bool
 	optionErr   error // why ClientTrackingOptions cannot be obeyed
 
@@ -39,8 +40,9 @@ type Invalidations struct {
 // any key may have changed.
 const maxQueuedKeys = 1 << 16
 
-// TakeInvalidations removes OnInvalidations from the option, because rueidis would call it only when a connection ends.
-// It returns nil if the option has no callback. evict is called for a key before the callback gets that key.
+// TakeInvalidations takes the callback OnInvalidations out of the option, and returns nil if there is none. The data
+// connections normally do not track, so rueidis would call it only when a connection ends. With OPTOUT or BCAST they do
+// track, and evict is called for each of their keys before the callback gets it.
 func TakeInvalidations(option *rueidis.ClientOption, logger *slog.Logger, evict func(key string)) *Invalidations {
 	if option.OnInvalidations == nil {
 		return nil
@@ -97,7 +99,7 @@ func (i *Invalidations) check() error {
 	return i.optionErr
 }
 
-// keyChanged reports an invalidation from the tracking connection.
+// keyChanged queues an invalidation from the tracking connection for the callback, unless ownTracking is set.
 func (i *Invalidations) keyChanged(key string) {
 	switch {
 	case i == nil || i.ownTracking:

@@ -9,7 +9,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// messages implements dropin.Messages.
+// messages measures, compares and builds rueidis replies for package dropin. It implements dropin.Messages.
 type messages struct{}
 
 func (messages) Size(message rueidis.RedisMessage) int64 { return rueidismsg.Size(&message) }

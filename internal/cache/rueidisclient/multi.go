@@ -40,8 +40,8 @@ func (r *Client) add(ctx context.Context, b *batch, read remoteRead, q *dropin.Q
 	return nil
 }
 
-// flush sends the reads of a batch, stores their results, and empties the batch. It ends the call's own flights before
-// it waits for the flights of other calls, so two calls cannot deadlock.
+// flush sends the reads of a batch, stores their results, and empties the batch. It finishes the reads that this call
+// sends before it waits for those that it shares with other calls. Otherwise two calls could wait for each other.
 func (r *Client) flush(ctx context.Context, b *batch, q *dropin.Query, results []rueidis.RedisResult) {
 	if len(b.toSend) > 0 {
 		r.fetch(ctx, b.toSend)
@@ -55,15 +55,15 @@ func (r *Client) flush(ctx context.Context, b *batch, q *dropin.Query, results [
 	*b = batch{}
 }
 
-// abandon ends the flights of a batch that was not flushed because of a panic, so that their other readers do not hang.
+// abandon ends the reads of a batch that a panic has left unfinished, so that other callers who share them do not hang.
 func (r *Client) abandon(b *batch) {
 	for i := range b.toSend {
 		r.finish(&b.toSend[i])
 	}
 }
 
-// DoMultiCache answers commands from L1, and sends the others in one round trip. A command with several keys, which
-// rueidis refuses here, takes its own round trip.
+// DoMultiCache answers commands from L1, and sends the others in one round trip per server. A command with several
+// keys, which rueidis refuses here, takes its own round trip.
 func (r *Client) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL) []rueidis.RedisResult {
 	if len(multi) == 0 {
 		return nil

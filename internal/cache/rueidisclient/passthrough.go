@@ -12,7 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
-// A passThrough is a rueidis.Client that sends every command to Redis, and reports its effects to the reply cache.
+// A passThrough is a rueidis.Client that sends every command to Redis. It evicts from L1 the keys that a command
+// writes, and orders later reads after the command: see dropin.Cache.After.
 type passThrough struct {
 	rueidis.Client
 	replies *dropin.Cache

@@ -22,7 +22,8 @@ import (
 // a transaction, and a longer pipeline is more likely a clean-up job than a call of MDel.
 const maxDeletions = 10_000
 
-// sendPipeline is one attempt of DoMulti.
+// sendPipeline is one attempt of DoMulti. Outside a cluster, it sends a pipeline from rueidis's multi-key helpers
+// atomically: see isSlotBatch.
 func (p *passThrough) sendPipeline(ctx context.Context, commands []rueidis.Completed) []rueidis.RedisResult {
 	b := p.B() // call before Mode, because a client that started without Redis can become a cluster client
 	if len(commands) < 2 || !isSlotBatch(commands) || p.root.Mode() == rueidis.ClientModeCluster {

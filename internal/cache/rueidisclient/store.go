@@ -21,7 +21,7 @@ type Stores struct {
 	lastID atomic.Uint64
 }
 
-// NewStores makes the L1 of the stores, with a name in its statistics.
+// NewStores returns a Stores with a new L1 of maxBytes. name labels its entries in the statistics.
 func NewStores(name string, maxBytes int64) (*Stores, error) {
 	warnOfUnknownVersion(usercode.DefaultLogger())
 	local, err := localcache.New(localcache.Options{MaxBytes: maxBytes})
@@ -31,7 +31,7 @@ func NewStores(name string, maxBytes int64) (*Stores, error) {
 	return &Stores{Local: local, table: dropin.NewTable(local, name, maxBytes)}, nil
 }
 
-// New makes the store of a connection.
+// New returns the rueidis.CacheStore for one connection. With an unknown version of rueidis, it caches nothing.
 func (s *Stores) New() rueidis.CacheStore {
 	if rueidismsg.Check() != nil {
 		return noStore{}
@@ -130,7 +130,7 @@ func (s *cacheStore) Update(key, command string, message rueidis.RedisMessage) (
 	return pxat
 }
 
-// end ends a flight, if there is one. The caller holds the lock.
+// end wakes the callers that wait for the named reply, if it has been requested. The caller holds the lock.
 func (s *cacheStore) end(name storeName, err error) {
 	if f := s.flights[name]; f != nil {
 		f.err = err

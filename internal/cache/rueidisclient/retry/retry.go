@@ -46,7 +46,7 @@ type (
 // noRetry is a delay that ends the retries, like any negative result of RetryDelay.
 const noRetry time.Duration = -1
 
-// Do sends a command, and retries it.
+// Do sends a command. It retries a retryable command, such as a read, after a transient error.
 func (p Policy) Do(ctx context.Context, command rueidis.Completed, attempt sendOne) rueidis.RedisResult {
 	if !command.IsRetryable() || p.Disabled {
 		return p.withRueidisError(attempt(ctx, command))
@@ -56,7 +56,7 @@ func (p Policy) Do(ctx context.Context, command rueidis.Completed, attempt sendO
 	return p.retryOne(ctx, saved, first, func() rueidis.RedisResult { return attempt(ctx, saved.build(p.Client.B())) })
 }
 
-// DoMulti sends a pipeline, and retries it.
+// DoMulti sends a pipeline. After a transient error, it retries the commands that are safe to repeat.
 func (p Policy) DoMulti(ctx context.Context, commands []rueidis.Completed, attempt sendMany) []rueidis.RedisResult {
 	var saved []savedCommand
 	if !p.Disabled && slices.ContainsFunc(commands, func(c rueidis.Completed) bool { return c.IsRetryable() }) {
@@ -68,7 +68,7 @@ func (p Policy) DoMulti(ctx context.Context, commands []rueidis.Completed, attem
 	})
 }
 
-// Receive subscribes, and subscribes again after a failure.
+// Receive subscribes, and subscribes again after a transient error.
 func (p Policy) Receive(
 	ctx context.Context, redis rueidis.CoreClient, subscribe rueidis.Completed, fn func(rueidis.PubSubMessage),
 ) error {
@@ -77,7 +77,8 @@ func (p Policy) Receive(
 	}).NonRedisError()
 }
 
-// DoCache makes a cached read, and retries it. attempt must not send the command itself: see Copy.
+// DoCache makes a cached read, and retries it after a transient error. attempt must not send the command itself: see
+// Copy.
 func (p Policy) DoCache(ctx context.Context, command rueidis.Cacheable, attempt readOne) rueidis.RedisResult {
 	return p.retryOne(ctx, saveRead(command), attempt(), attempt)
 }
