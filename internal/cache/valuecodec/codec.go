@@ -82,8 +82,8 @@ func detached(part, data []byte) []byte {
 	return part
 }
 
-// Report counts and logs an error of Decode, and adds the key to it. The returned error's text contains no cached data,
-// because a loader may return that error.
+// Report counts and logs an error of Decode, and adds the key to it. A not-found error is neither counted nor logged.
+// The returned error's text contains no cached data, because a loader may return that error.
 func (c *Codec) Report(ctx context.Context, key string, data []byte, err error) error {
 	full := c.Keys.Full(c.Keys.User(key))
 	if errors.Is(err, errs.ErrNotFound) {
@@ -165,9 +165,9 @@ func (c *Codec) EncodeWritten(key string, value erased.Value) ([]byte, error) {
 	return data, nil
 }
 
-// EncodeLoaded encodes a loaded value. It replaces *value with the result of decoding it again, so that the first
-// reader gets the same value as later readers. The error says why the value cannot be stored. Pass the data to Merge
-// before storing them.
+// EncodeLoaded encodes a loaded value. On a client with Redis, it replaces *value with the result of decoding it again,
+// if that succeeds, so that the first reader gets the same value as later readers. The error says why the value cannot
+// be stored. Pass the data to Merge before storing them.
 func (c *Codec) EncodeLoaded(key string, value *erased.Value) ([]byte, error) {
 	if c.Unused {
 		return nil, c.checkSize(key, *value)

@@ -46,8 +46,8 @@ func (c *comparison) compare(field string, a, b reflect.Value) {
 		c.lost(field, "it came back as another value")
 		return
 	}
-	// Equal encodings settle it, unless only Go 1.27 calls the marshal method. Such a method may omit fields that Go
-	// 1.26 would write, so those are compared too.
+	// Values with equal output of their marshal methods count as equal, unless only Go 1.27 calls the marshal method.
+	// Such a method may omit fields that Go 1.26 would write, so those are compared too.
 	if byForm && hasFormInGo126(a.Type()) {
 		return
 	}

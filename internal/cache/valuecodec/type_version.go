@@ -55,7 +55,7 @@ type typeForm struct {
 	reference string // written instead of the description when the type recurs, which ends the recursion
 }
 
-// typeForms holds the form of a type and of all its parts.
+// typeForms holds the descriptions that VersionOf hashes, for a type and all types within it.
 type typeForms map[reflect.Type]*typeForm
 
 func (known typeForms) of(t reflect.Type, s spelling) *typeForm {
@@ -144,7 +144,7 @@ type formWriter struct {
 	out    *bufio.Writer
 	once   bool
 	visits int
-	depths []string // the reference to the enclosing type at each depth
+	depths []string // by nesting depth: the text, such as "^2", that stands for the enclosing type if it recurs
 }
 
 func (w *formWriter) write(f *typeForm, depth int) (complete bool) {

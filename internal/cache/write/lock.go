@@ -18,7 +18,7 @@ import (
 // releases the lock, even after an error.
 //
 // A dirty lock means that its last holder may have changed the database without deleting the key. The key may then hold
-// an older value that a reader has loaded meanwhile, so lockFleet deletes the key.
+// an older value that a reader has loaded meanwhile, so lockFleet deletes the key if the cache has a loader.
 func (w *Writer) lockFleet(ctx context.Context, key string, lock *l2.Lock) (Failures, error) {
 	for acquired, since := false, localcache.Now(); !acquired; {
 		var err error
@@ -40,7 +40,8 @@ func (w *Writer) lockFleet(ctx context.Context, key string, lock *l2.Lock) (Fail
 	return nil, nil
 }
 
-// crowdedPause keeps waiters from spinning when a full tracking table wakes them needlessly: see l2.Lock.Crowded.
+// crowdedPause keeps waiters from spinning when Redis's tracking table is full, and Redis keeps sending invalidations
+// for a lock that has not changed: see l2.Lock.Crowded.
 const crowdedPause = 10 * time.Millisecond
 
 // awaitLock tries to acquire the lock. If another update holds it, awaitLock returns when the lock has changed or expired.

@@ -19,7 +19,7 @@ import (
 // meanwhile, as they do for a load.
 func (w *Writer) setThrough(ctx context.Context, key string, value erased.Value, s Encoded) error {
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))
-	w.Storing(key, s.TTL) // writing the marker causes an invalidation too
+	w.Storing(key, s.TTL) // tell the miss predictor that the marker causes an invalidation too
 	if err := w.Leases.Mark(ctx, w.Keys.Full(key), marker, w.LeaseTTL); err != nil {
 		if !send.NeedsOperator(err) {
 			return node.Outage(ctx, err, "the value is not stored, and Config.Store was not called")
@@ -31,8 +31,9 @@ func (w *Writer) setThrough(ctx context.Context, key string, value erased.Value,
 
 // storeUnder calls Store, and then replaces the marker with the value if the key still holds the marker.
 //
-// Otherwise another writer has overlapped, and storeUnder deletes the key. The two writers may have reached the
-// database in one order and Redis in the other, and only the database knows which was last.
+// In every other case, including an error or an empty marker, storeUnder deletes the key. If the marker is gone,
+// another writer has overlapped. The two writers may have reached the database in one order and Redis in the other, and
+// only the database knows which was last.
 func (w *Writer) storeUnder(ctx context.Context, marker, key string, value erased.Value, s *Encoded) error {
 	full := w.Keys.Full(key)
 	lasting, cancel := untilDeadline(ctx)

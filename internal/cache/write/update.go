@@ -102,7 +102,8 @@ func (w *Writer) tryUpdate(
 		var err error
 		swapped, err = w.swap(ctx, key, lock, old, value, &s)
 		conflict = !swapped && err == nil
-		// Only an error reply leaves the lease for the deferred Release. Otherwise the lease is gone, or l2 removes it.
+		// After an error reply, Redis still holds the lease, so the deferred Release must remove it. In any other case
+		// the lease is gone, or package l2 has queued its removal.
 		leased = leased && reply.IsError(err)
 		// Redis may or may not hold the new value, so delete the key. That is safe only if the cache itself can load
 		// the item, because Update cannot use a loader of GetFunc.
@@ -128,7 +129,7 @@ func (w *Writer) swap(
 		return w.replace(ctx, key, old, s.Setting)
 	}
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))
-	w.Storing(key, s.TTL) // writing the marker causes an invalidation too
+	w.Storing(key, s.TTL) // tell the miss predictor that the marker causes an invalidation too
 	if marked, err := w.replace(ctx, key, old, l2.Setting{Data: []byte(marker), TTL: w.LeaseTTL}); !marked {
 		return false, err
 	}

@@ -1,7 +1,8 @@
 // Package write changes the items of one cache, in Redis and optionally in the database.
 //
-// Two rules hold throughout. A write is never retried, because a second attempt might undo another node's later write.
-// A failed write becomes a deletion, because a late deletion only costs a load, while a late value would be stale.
+// Two rules hold throughout. A write that Redis may have executed is never retried, because a second attempt might undo
+// another node's later write. If the cache can load the item again, a failed write becomes a deletion. A late deletion
+// only costs a load, while a late value would be stale.
 package write
 
 import (
@@ -85,7 +86,8 @@ type Writer struct {
 	Read        func(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error)
 	Watch       func(key string) (invalidated <-chan struct{}, release func())
 	TraceParent func(context.Context) string
-	// Storing is called with the value's TTL before each command that writes the key.
+	// Storing is called with the value's TTL before each command that writes the key. inflight.MissPredictor then does
+	// not mistake that command's invalidation for a deletion.
 	Storing func(key string, ttl time.Duration)
 
 	// Store and Remove change the database. They may be nil and must not panic.
@@ -95,7 +97,7 @@ type Writer struct {
 	Contexts reqctx.Keys // the context keys that Store and Remove look up
 	Logger   *slog.Logger
 
-	NoRedis bool // a write only publishes an invalidation on the bus
+	NoRedis bool // the client has no Redis, so a write caches nothing and only invalidates
 
 	LeaseTTL, RemoteTimeout time.Duration
 
@@ -268,7 +270,8 @@ func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setti
 	return failures
 }
 
-// dropUnwritten deletes the old value of a key whose write failed, if the item can be loaded again. It returns the write's error.
+// dropUnwritten deletes the old value of a key whose write failed, if the item can be loaded again. After a network
+// error, it queues the deletion. It returns the write's error.
 func (w *Writer) dropUnwritten(ctx context.Context, full string, cause error) error {
 	const consequence = "the value may not be stored"
 	switch {
