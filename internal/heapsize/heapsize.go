@@ -80,7 +80,7 @@ func build(t reflect.Type, made map[reflect.Type]*plan) *plan {
 	if p := made[t]; p != nil {
 		return p
 	}
-	p := &plan{size: int(t.Size()), pointers: true} // what a recursive reference to this incomplete plan must see
+	p := &plan{size: int(t.Size()), pointers: true} // a type that refers to itself has pointers
 	made[t] = p
 	if t.Kind() != reflect.Interface && (t.Implements(sizedType) || reflect.PointerTo(t).Implements(sizedType)) {
 		p.sized = true

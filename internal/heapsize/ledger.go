@@ -47,7 +47,7 @@ type part struct {
 const (
 	minPartBytes = 1 << 10 // a smaller part is not worth an entry in the ledger
 	idBytes      = int64(unsafe.Sizeof(partID{}))
-	entryBytes   = 2 * (idBytes + int64(unsafe.Sizeof(part{}))) // in a half-full map
+	entryBytes   = 2 * (idBytes + int64(unsafe.Sizeof(part{}))) // one entry, in a half-full map
 )
 
 // An account lists the shared parts of one value. A GC cleanup holds the account, so it must keep neither the value nor

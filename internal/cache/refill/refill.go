@@ -24,8 +24,8 @@ const (
 	batchItems = 256 // one batch keeps Redis busy for a fraction of a millisecond
 	maxBatches = 3   // batches in flight, so that Redis works while the node fills L1
 
-	// maxItems and maxBytes limit what all nodes together request from one server per second. maxItems takes an eighth
-	// of the server's time.
+	// maxItems and maxBytes limit what all nodes together request from one server per second. Answering maxItems reads
+	// takes about an eighth of the server's time.
 	maxItems = 250_000
 	maxBytes = 100 << 20
 
@@ -47,7 +47,7 @@ type Item struct {
 	Cache Cache
 	Name  string
 	Key   localcache.Key
-	Added names.Time // when its name was recorded
+	Added names.Time // when the cache recorded Name
 }
 
 // Progress counts the items of one batch that were requested, those that L1 holds again, and the bytes of their values.
@@ -61,7 +61,7 @@ type Refiller struct{ Lost, Refilled, Forgotten atomic.Uint64 }
 type pass struct {
 	*Refiller
 	server  *servers.Server
-	epoch   uint64 // see localcache.Shard.Beginnings
+	epoch   uint64 // the server's Shard.Beginnings at the start; the pass stops when that changes
 	began   localcache.Instant
 	running sync.WaitGroup
 	slots   chan struct{}
@@ -69,11 +69,12 @@ type pass struct {
 	mu           sync.Mutex
 	items, bytes int                // requested so far
 	nodes        int                // how many nodes get invalidations from the server
-	counted      localcache.Instant // when nodes was last requested
+	counted      localcache.Instant // when countNodes last asked the server
 }
 
 // Run rereads the entries that L1 holds from before a server's disconnect. It returns when that is done, after another
-// disconnect or flush, or when ctx ends. resumed means that an interrupted pass has already counted the items as lost.
+// disconnect or flush, at the timeout, or when ctx ends. resumed means that an interrupted pass has already counted the
+// items as lost.
 func (r *Refiller) Run(ctx context.Context, s *servers.Server, epoch uint64, resumed bool, caches []Cache) {
 	p := &pass{Refiller: r, server: s, epoch: epoch, began: localcache.Now(), nodes: 1, slots: make(chan struct{}, maxBatches)}
 	lost, hottest := s.Shard.Kept(hot)

@@ -31,12 +31,13 @@ const (
 type Ahead struct {
 	Spawn    Spawn
 	Advisor  Advisor
-	Loads    bool           // Refresh calls a loader
+	Loads    bool           // the function in the field Refresh calls a loader
 	Batches  bool           // the cache has LoadMany
 	Detached bool           // see Config.DetachedRefresh
 	Refused  *atomic.Uint64 // counts the refreshes that maxPending prevents
 
-	// Refresh is readthrough.Pipeline.Refresh.
+	// Refresh reloads keys, and returns for each how long to pause before the next try: see
+	// readthrough.Pipeline.Refresh.
 	Refresh func(context.Context, reqctx.Origin, []string, readthrough.Loader) (pauses []time.Duration)
 
 	batcher batcher[scheduled]
@@ -45,7 +46,7 @@ type Ahead struct {
 	sweeps  ratelimit.Limit
 
 	makeTrial sync.Once
-	trial     chan struct{} // holds an element while a trial runs: see awaitTrial
+	trial     chan struct{} // a semaphore that lets one refresh run at a time: see awaitTrial
 }
 
 // An attempt records a key's last refresh. Until next, the value that was due at began is not refreshed again. A newer

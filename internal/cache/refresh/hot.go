@@ -31,7 +31,7 @@ type Hot struct {
 	Loads     bool // the cache has Load or LoadMany
 	Batches   bool // the cache has LoadMany
 	PerSecond int
-	Keys      *HotKeys       // its lock also guards breaker
+	Keys      *HotKeys       // HotKeys.mu also guards the field breaker
 	Refused   *atomic.Uint64 // counts the rereads that PerSecond prevents
 
 	batcher batcher[*hotKey]
@@ -45,7 +45,7 @@ func (h *Hot) Sample(ctx context.Context, hit readthrough.Hit) {
 	}
 }
 
-// Invalidated schedules a read if the key is hot. It does not block.
+// Invalidated schedules a reread if the key is hot and the limit PerSecond allows one. It does not block.
 func (h *Hot) Invalidated(hash localcache.Key) {
 	h.schedule(hash, func(k *hotKey, now localcache.Instant) bool {
 		allowed := h.breaker.allow(now, h.PerSecond)
@@ -106,8 +106,8 @@ func (h *Hot) read(ctx context.Context, batch []*hotKey) {
 	h.Read(ctx, lists.Map(batch, func(k *hotKey) string { return k.key }), origin, !lacks)
 }
 
-// A breaker opens when a second brings more events than the budget, and closes after a second that stays within it.
-// Refused events count, so it stays open for the whole of a bulk update.
+// A breaker stops rereads when one second brings more invalidations of hot keys than Hot.PerSecond. It allows them
+// again after a second within that limit. Refused rereads count too, so a bulk update causes none until it is over.
 type breaker struct {
 	began localcache.Instant
 	seen  int

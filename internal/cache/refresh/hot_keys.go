@@ -28,8 +28,8 @@ type hotKey struct {
 	place      *list.Element
 	until      localcache.Instant
 	observed   reqctx.Coverage // which context keys were checked in its readers' contexts
-	pending    bool            // a read is about to start
-	repeatable bool            // Undone may repeat the reread once for the last invalidation
+	pending    bool            // a reread waits in a batch that has not started
+	repeatable bool            // Hot.Undone may still repeat the last invalidation's reread
 	reading    int             // rereads in progress
 }
 
