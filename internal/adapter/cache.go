@@ -85,7 +85,7 @@ func (c Cache) Caches(parts []string) bool { return c.client.Caches(parts) }
 type Query struct{ query dropin.Query }
 
 // Query returns the freshness requirements of a call that begins now. bound is the staleness bound, and a negative
-// value means Options.MaxStaleness.
+// value means Options.MaxStaleness. A call from a loader ignores bound, and must see every earlier write.
 func (c Cache) Query(ctx context.Context, bound time.Duration) Query {
 	return Query{c.client.Query(ctx, bound)}
 }
@@ -96,7 +96,8 @@ func (q *Query) Began() localcache.Instant { return q.query.Began }
 // NotBefore returns the freshness limit of the call: its reads must see every write acknowledged before that instant.
 func (q *Query) NotBefore() localcache.Instant { return q.query.NotBefore }
 
-// Bounded reports whether the caller set the staleness bound explicitly. No policy may then relax the bound.
+// Bounded reports whether the caller has set its own staleness bound, or the call comes from a loader or from the
+// Compute function of a derived value.
 func (q *Query) Bounded() bool { return q.query.Bounded }
 
 // Recorded reports whether the call comes from the Compute function of a derived value. The caller must then record the

@@ -8,7 +8,7 @@ import (
 )
 
 // Effects describe how commands that go directly to Redis affect L1: which keys they read or write, and whether later
-// reads must be ordered after them. The zero value has no effects.
+// reads must see every earlier write, as after taking a lock. The zero value has no effects.
 type Effects struct{ effects dropin.Effects }
 
 // Add adds the effects of a command. The command's name is case-insensitive.
@@ -36,8 +36,8 @@ func (e *Effects) ReadsValues() bool { return e.effects.ReadsValues() }
 // a lock.
 func (e *Effects) Synchronizes() bool { return e.effects.Synchronizes() }
 
-// Opaque reports whether the commands can change the reply to a later read of any key in the same pipeline, as SELECT
-// or FLUSHDB can.
+// Opaque reports whether the commands can change the reply to a later read of any key in the same pipeline, as SELECT,
+// FLUSHDB, a script or a lock can.
 func (e *Effects) Opaque() bool { return e.effects.Opaque() }
 
 // Plain reports whether no command can block or is opaque (see [Effects.Opaque]). It ignores the exemptions of
@@ -57,11 +57,11 @@ func (e *Effects) NoteWrites(ctx context.Context) {
 func (c Cache) Before(ctx context.Context, e *Effects) { c.client.BeforeBriefly(ctx, &e.effects) }
 
 // After must be called when commands have returned, with or without an error, and before their caller sees the replies.
-// It evicts the written keys from L1, and orders later reads after the commands.
+// It evicts the written keys from L1. If a command synchronizes, as a lock does, later reads see every earlier write.
 func (c Cache) After(e *Effects) { c.client.After(&e.effects) }
 
-// Evict evicts the keys that a client attached to another Cache has written. Unlike After, it does not order later
-// reads after the commands.
+// Evict evicts keys from this Cache that a go-redis client of another Cache has written. Unlike After, it does nothing
+// for the commands' reads and locks.
 func (c Cache) Evict(e *Effects) { c.client.Evict(&e.effects) }
 
 // Synchronize makes later reads see every write that Redis has executed so far, unless Options.UnorderedReads is set.
@@ -71,8 +71,8 @@ func (c Cache) Synchronize() { c.client.Synchronize() }
 // them only at EXEC. The zero value is outside a transaction.
 type Transaction struct{ transaction dropin.Transaction }
 
-// Pass adds e, the effects of the command called name, to all. For EXEC it also adds the effects of the queued
-// commands.
+// Pass adds e, the effects of the command called name, to all. If the command ends a transaction, as EXEC does, Pass
+// also adds the effects of the queued commands.
 func (t *Transaction) Pass(name string, e Effects, all *Effects) {
 	t.transaction.Pass(name, e.effects, &all.effects)
 }

@@ -37,7 +37,7 @@ func (s Misses) Len() int { return len(s.misses) }
 // At returns the miss of key i.
 func (s Misses) At(i int) Miss { return Miss{s.misses[i]} }
 
-// Address returns the address of the cluster node that tracks the keys.
+// Address returns the address of the cluster node that owns the keys, and sends their invalidations.
 func (s Misses) Address() string { return s.misses[0].Server.Node.Address }
 
 // NodeID returns the ID of the cluster node that tracks the keys, or "" if the ID is unknown.
@@ -86,7 +86,8 @@ func (m Miss) Fills() bool { return m.miss.Fills }
 // SetPTTL sets the result of the PTTL that the caller sent for the key.
 func (m Miss) SetPTTL(milliseconds int64, err error) { m.miss.PTTL, m.miss.PTTLErr = milliseconds, err }
 
-// Questions returns how many extra commands the caller must send before the read. They ask for the TTLs of hash fields.
+// Questions returns how many extra commands the caller must send before the read. They ask for the TTLs of hash fields
+// or set members, so that the cached reply expires with the first field or member.
 func (m Miss) Questions() int { return len(m.miss.Questions) }
 
 // Question returns the arguments of extra command i (see [Miss.Questions]), and the index of the key among them.

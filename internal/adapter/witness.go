@@ -16,9 +16,10 @@ type Witness struct {
 	witness *dropin.ServerCheck
 }
 
-// NewWitness returns a server check that has confirmed nothing yet. While L1 is in use, it calls check at each
-// heartbeat, one call at a time. check takes one round trip, and reports whether the go-redis client reaches the
-// tracked server. gone means that the go-redis client is closed.
+// NewWitness returns a server check that has confirmed nothing yet. While L1 is in use, it calls check once per
+// heartbeat interval, unless another round trip has just confirmed the server. The calls do not overlap. check takes
+// one round trip, and reports whether the go-redis client reaches the tracked server. gone means that the go-redis
+// client is closed.
 func (c Cache) NewWitness(check func(context.Context) (tracked, gone bool)) Witness {
 	return Witness{c, c.client.NewServerCheck(check)}
 }

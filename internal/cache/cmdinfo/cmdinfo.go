@@ -157,7 +157,8 @@ func HasOption(options []string, names ...string) bool {
 	})
 }
 
-// KeyAt returns the position of the key of a command that has exactly one, or 0.
+// KeyAt returns the index in parts of the key of a cacheable command. It returns 0 for MGET and JSON.MGET, for a script
+// that does not name exactly one key, and for a command without arguments.
 func KeyAt(parts []string) int {
 	if len(parts) < 2 {
 		return 0

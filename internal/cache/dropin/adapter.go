@@ -102,7 +102,7 @@ func (c *Cache) BeginCommand(ctx context.Context, parts []string, ttl time.Durat
 	}
 	fills := slices.ContainsFunc(misses, func(m *Miss) bool { return m.Fills })
 	if fills && !c.servers.Slotted() {
-		c.budget.spend(1) // for the INFO with which the client identifies its server
+		c.budget.spend(1) // for the INFO with which go-redis checks that it has reached the tracked server
 	}
 	return misses
 }
@@ -127,7 +127,8 @@ func (c *Cache) BeforeBriefly(ctx context.Context, e *Effects) {
 			cancel()
 		}
 	}
-	_ = c.prepare(ctx, e) // after an error, the command itself fails too, with the client library's error
+	// The command is sent even after an error. If Redis is down, the client library reports its own error.
+	_ = c.prepare(ctx, e)
 }
 
 // Prefixes returns Options.Prefixes. The slice is shared.

@@ -34,7 +34,7 @@ const (
 	scanThreshold = 512 // above this score, a new reply is cached only at its second read
 
 	scoreNewReply    = 1
-	scoreReadAgain   = -4 // balances scoreNewReply if a quarter of the new replies are read again
+	scoreReadAgain   = -4 // cancels out scoreNewReply if a quarter of the new replies are read again
 	scoreInvalidated = 32 // a new reply was invalidated before its second read
 )
 
@@ -53,8 +53,11 @@ type history struct {
 }
 
 const (
-	maxWasted         = 7  // limits the backoff to 32 reads
-	backoffResetEvery = 31 // in invalidations; odd, because one write may cause several
+	maxWasted = 7 // a reply whose fills never hit is still cached at every 32nd read
+
+	// backoffResetEvery is how many invalidations of a key lie between two resets of its backoff: see setVersion. It is
+	// odd, because one write may cause several invalidations.
+	backoffResetEvery = 31
 )
 
 func (h *history) backsOff() bool { return h.reads < 1<<h.wasted>>2 }
@@ -88,9 +91,10 @@ func (h *history) noteRepetition(scan *scanDetector, inMGet bool) {
 	}
 }
 
-// setVersion resets the read count after an invalidation. A reply that is always invalidated during its backoff would
-// never be cached again. So every backoffResetEvery invalidations, the backoff is reset if the reply was read more than
-// once since the last invalidation.
+// setVersion resets the read count after an invalidation. After wasted fills, a reply must be read several times before
+// it is cached again (its backoff). If an invalidation always came first, the reply would never be cached. So every
+// backoffResetEvery invalidations, the backoff is reset if the reply was read more than once since the last
+// invalidation.
 func (h *history) setVersion(version uint8) {
 	if h.reads > 1 && h.version%backoffResetEvery == 0 {
 		h.wasted = min(h.wasted, 1)
@@ -139,7 +143,7 @@ func (a *admission) lock(k localcache.Key, command string) *history {
 	short := max(uint16(commandHash>>48), 1)
 	a.mu.Lock()
 	h, known := a.use(keyHash, short)
-	if h.command != short { // the key's own history belongs to another command
+	if h.command != short { // the history under the key's hash is that of another command on the same key
 		version := h.version
 		h, known = a.use(keyHash^commandHash, short)
 		if h.version != version {

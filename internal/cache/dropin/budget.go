@@ -13,7 +13,8 @@ import (
 // more than a full budget. Such an MGET takes a loan. Only credit that overflows a full budget repays the loan, so the
 // loan delays no other fills.
 type budget struct {
-	// Counts reports each key of an MGET as a read, but an MGET is one command. These count the keys beyond the first.
+	// Cache.Counts reports each key of an MGET as a hit or miss, but the budget must count an MGET as one command.
+	// These fields count the keys beyond the first, which balance subtracts.
 	surplusHits, surplusMisses atomic.Int64
 
 	mu      sync.Mutex
@@ -30,8 +31,8 @@ const (
 	perMiss    credit = 1
 	perCommand credit = 8
 
-	// No fill or fence starts below minBudget. Otherwise cheap fills would never leave enough for a hash or a small
-	// MGET.
+	// No fill or fence starts while the budget is below minBudget. Otherwise fills of single strings would spend each
+	// credit at once, and the costlier fill of a hash or a small MGET would never be covered.
 	minBudget  = 64 * perCommand
 	fullBudget = minBudget + 768*perCommand // a cold L1 needs that much until its hits pay for its fills
 )
@@ -42,8 +43,8 @@ func (c *Cache) hasBudget() bool {
 	return left > minBudget
 }
 
-// hasBudgetFor reports whether an MGET may cache this many keys. If the budget is too small, the MGET may still borrow,
-// provided that the budget could repay the outstanding loan.
+// hasBudgetFor reports whether the budget of extra commands lets an MGET cache this many keys. An MGET that costs more
+// than is left may borrow the commands, if what is left would repay the earlier loans.
 func (c *Cache) hasBudgetFor(keys int) bool {
 	left, loan := c.balance()
 	covered := left > max(minBudget, credit(keys)*perCommand)
@@ -60,7 +61,7 @@ func (c *Cache) balance() (left, loan credit) {
 	hits := credit(int64(reads.Hits) - b.surplusHits.Load())
 	misses := credit(int64(reads.Misses) - b.surplusMisses.Load())
 	added := hits*perCommand + misses*perMiss
-	if added > b.counted { // the total can dip, because a refused lookup briefly counts as a hit
+	if added > b.counted { // the total can dip, because L1 counts a hit before the reply's checks can refuse it
 		b.add(added - b.counted)
 		b.counted = added
 	}

@@ -26,7 +26,7 @@ type Config struct {
 	Messages  Messages
 	Name      string   // the cache's name in the statistics of L1
 	MaxBytes  int64    // the size of L1
-	Unordered bool     // locks, pops, scripts and messages do not order later reads
+	Unordered bool     // Options.UnorderedReads: L1 need not catch up after a lock, pop, script or message
 	Exempt    []string // Options.UnorderedPrefixes: like Unordered, for these keys and channels; may be empty
 
 	FlushLocal func(servers.FlushReason) // empties all caches of the node

@@ -69,8 +69,8 @@ func (c *Cache) Counts() Counts {
 	}
 }
 
-// barrierStats detects when ordering costs most hits. It compares the hits with the reads that went to Redis because
-// they closely followed a synchronizing command, such as a lock.
+// barrierStats detects when locks and other synchronizing commands cost most hits. After such a command, reads go to
+// Redis until L1 has caught up. barrierStats compares the number of those reads with the hits.
 type barrierStats struct {
 	barriers atomic.Uint64
 
@@ -88,8 +88,8 @@ const barriersPerComparison = 128
 // count counts a synchronizing command, and reports whether a comparison is due.
 func (b *barrierStats) count() (due bool) { return b.barriers.Add(1)%barriersPerComparison == 0 }
 
-// compare takes the current totals. It reports true, only once, if ordering has sent more reads to Redis than L1 has
-// answered since the last comparison.
+// compare takes the current totals. It reports true, only once, if locks and the like have sent more reads to Redis
+// than L1 has answered since the last comparison. A few such reads are not enough.
 func (b *barrierStats) compare(now readTotals) (warns bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

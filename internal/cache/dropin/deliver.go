@@ -27,8 +27,9 @@ func (c *Cache) Deliver(m *Miss, reply *Reply, arrived int64) (deadline localcac
 	if live && reply != nil {
 		comparison, held = c.compare(e, m, reply)
 	}
-	// A reply that equals the key's latest cached reply shows nothing new, so it does not mark the running misses as
-	// overtaken. Otherwise, under steady concurrent misses, each would overtake the next.
+	// A new reply marks the key's other running misses as overtaken: they may return older data, so L1 serves their
+	// replies only after the watermark has caught up. A copy of the key's latest cached reply shows nothing new, so it
+	// marks none. Otherwise, under steady concurrent misses, each miss would overtake the next.
 	lateCopy := comparison == sameReply && a.overtaken && !m.element && e.order.isLatest(held.arrived.Load())
 	if !lateCopy {
 		m.running.overtake(arrived)

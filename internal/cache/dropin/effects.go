@@ -28,7 +28,7 @@ const (
 	exempt    ordering = 1 << iota // all keys of the command are under Config.Exempt
 	notExempt                      // the command has a key outside Config.Exempt, or no key
 	orders                         // the command is not exempt, and is a lock, pop, script or the like
-	commits                        // EXEC, which orders reads unless all commands before it are exempt
+	commits                        // EXEC, which acts like a lock unless all commands before it are under Config.Exempt
 )
 
 // Add adds the effects of a command. Only Redis knows the key positions of every command. So each argument under a
@@ -61,7 +61,8 @@ func (e *Effects) add(parts, prefixes, exemptions []string, knownReadOnly bool) 
 	}
 }
 
-// orderOf returns the ordering of a command. It is exempt only if it names keys, and all of them are exempt.
+// orderOf returns whether later reads must see all writes that preceded a command, as flags. A command is exempt from
+// that rule only if it names keys, and all of them are under the exemptions.
 func orderOf(command cmdinfo.Command, parts, exemptions []string) ordering {
 	switch command.Name {
 	case "MULTI":
@@ -158,8 +159,9 @@ func (c *Cache) SendPending(ctx context.Context, keys []string) error {
 	return nil
 }
 
-// After evicts the written keys again, and orders later reads after the commands. Call it when the commands have
-// returned, even with an error, and before the program sees the replies.
+// After evicts the written keys again, and keeps L1 from returning older data than the commands have read. If a command
+// synchronizes, as a lock does, later reads see every earlier write. Call it when the commands have returned, even with
+// an error, and before the program sees the replies.
 func (c *Cache) After(e *Effects) {
 	c.evict(e)
 	for _, key := range e.read {
@@ -187,7 +189,8 @@ type Transaction struct {
 	queued Effects
 }
 
-// Pass adds e, the effects of the named command, to all. For EXEC, it also adds the effects of the queued commands.
+// Pass adds e, the effects of the named command, to all. If the command ends a transaction, as EXEC does, Pass also
+// adds the effects of the queued commands.
 func (t *Transaction) Pass(name string, e Effects, all *Effects) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -195,7 +198,9 @@ func (t *Transaction) Pass(name string, e Effects, all *Effects) {
 	switch cmdinfo.Named(name).Name {
 	case "MULTI":
 		t.open = true
-	case "WATCH": // EXEC reveals whether the watched keys have changed, so they count for its ordering
+	// EXEC reveals whether a watched key has changed. So EXEC acts like a lock if a watched key is outside
+	// Config.Exempt.
+	case "WATCH":
 		t.queued.order |= e.order & notExempt
 	case "EXEC", "DISCARD", "RESET":
 		all.merge(t.queued)

@@ -126,9 +126,9 @@ func (e *entry) filled(reply *CachedReply, pttl int64, a arrival, touchRound uin
 	}
 }
 
-// refetched records that Redis has returned the same reply that L1 holds. That reveals no write, so it does not delay
-// hits. Otherwise steady reads would stay ahead of the watermark, and never hit again. MGET is the exception, because
-// its other keys may reveal a later write.
+// refetched records that Redis has returned the same reply that L1 holds. That reveals no write, so the key's replies
+// need not wait for the watermark. Otherwise each refetch would demand a newer watermark, and a busy key would never
+// hit again. MGET is the exception, because its other keys may reveal a later write.
 func (e *entry) refetched(reply *CachedReply, a arrival, byMGet, absent bool) {
 	if byMGet {
 		e.order.observeUnchanged(a.at)

@@ -21,8 +21,8 @@ type fences struct {
 
 	mu      sync.Mutex
 	barrier stamp
-	// heldBack counts the reads that went to Redis since the barrier, by server address. A pointer as the key would
-	// keep former servers in memory.
+	// heldBack counts the reads that went to Redis since the last lock or other synchronizing command, by server
+	// address. A pointer as the key would keep former servers in memory.
 	heldBack map[string]int
 	running  map[*servers.Server]bool
 	all      sync.WaitGroup

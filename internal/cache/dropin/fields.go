@@ -109,7 +109,9 @@ func (f *fieldSupport) of(command string, s *servers.Server) support {
 // learn records which commands the server supports, from the answers to a miss. It ignores answers that may not be from
 // the tracked server, because during an upgrade another server can run an older version.
 func (f *fieldSupport) learn(m *Miss, from *Reply) {
-	process := m.Server.Process() // read before the token is checked, because a restart ends the token
+	// Read the server's identity before checking the token, which a restart ends. Otherwise the old process's answers
+	// could be recorded for the new process.
+	process := m.Server.Process()
 	if !m.token.Of(from.Shard) || !m.token.Current() {
 		return
 	}
@@ -127,7 +129,7 @@ func (f *fieldSupport) learn(m *Miss, from *Reply) {
 func supportShownBy(q Question) support {
 	refused := reply.IsDenied(q.Err) || reply.Is(q.Err, reply.Other)
 	switch command := q.Parts[0]; {
-	case command == encodingCommand: // OBJECT ENCODING is the last resort, so its support is not recorded
+	case command == encodingCommand: // nothing could replace OBJECT ENCODING, so it is sent even after a refusal
 		return supportUnknown
 	case q.Err == nil, reply.Is(q.Err, reply.WrongType):
 		return supported
@@ -171,7 +173,9 @@ func (m *Miss) askAboutFields(known *fieldSupport, parts []string) {
 	}
 }
 
-// askAboutAllFields adds the script or OBJECT ENCODING. It adds both until the server has answered the script once.
+// askAboutAllFields adds the script that returns the shortest TTL of a hash's fields. Where the script does not apply
+// or is refused, it adds OBJECT ENCODING, which shows whether fields can have TTLs. It adds both while the server's
+// support for the script is unknown.
 func (m *Miss) askAboutAllFields(known *fieldSupport, command string) {
 	script := unsupported
 	if slices.Contains(m.fields, hashes) && known.of(hashes.ttl, m.Server).worthAsking() {

@@ -67,8 +67,8 @@ func (c *Cache) Lookup(ctx context.Context, parts []string, at int, q *Query) (*
 	return reply, nil
 }
 
-// A candidate is an entry that is fresh enough for a read, or that ServeStale allows, but whose reply and order are not
-// checked yet. L1's view has already counted it as a hit.
+// A candidate is an entry that is fresh enough for a read, or that ServeStale allows. It may still lack the command's
+// reply, or have to wait for the watermark after a lock: see order.go. L1's view has already counted it as a hit.
 type candidate struct {
 	entry *entry
 	reply *CachedReply // the entry's reply to the read's command
@@ -96,7 +96,8 @@ func (c *Cache) lookAgain(found *candidate, q *Query, value **entry, result loca
 	policy := q.Query
 	policy.Bounded = q.Bounded && q.acceptsStale == nil
 	value, result, asOf, err := c.reader.LookAgain(s, found.hash, policy, value, result, func() error {
-		if q.NotBefore < q.Began { // a fence is useless for Fresh reads, because each needs a newer one
+		// A background fence cannot help Fresh reads, because each needs a fence that begins after it.
+		if q.NotBefore < q.Began {
 			c.holdBack(s, stamp(q.NotBefore))
 		}
 		return errNotAwaited
@@ -135,8 +136,9 @@ func (c *Cache) mayServe(ctx context.Context, found candidate, arrived stamp, q 
 	return reply.confirmed.get() >= needed || c.catchUp(needed, found)
 }
 
-// allows reports whether a reply may be served, apart from ordering. It checks the bypass, the server check, and that a
-// read with its own bound gets no reply that may change without an invalidation.
+// allows reports whether a reply may be served, apart from the rule of order.go. L1 must not be bypassed, and a
+// go-redis client must have reached the tracked server recently: see allowsUnchecked. A read with its own staleness
+// bound gets no reply that may change without an invalidation.
 func (c *Cache) allows(ctx context.Context, reply *CachedReply, q *Query) bool {
 	if c.bypassesL1.Load() || q.Bounded && reply.is(isBrief) {
 		return false

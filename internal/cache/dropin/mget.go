@@ -70,13 +70,13 @@ func (c *Cache) LookupMany(ctx context.Context, each, keys []string, q *Query) (
 
 func (c *Cache) refuse(candidates []candidate) { c.counts.refused.Add(uint64(len(candidates))) }
 
-// fromOneMoment reports whether the replies obey the ordering rule, and were all true at the same time, as MGET's
-// atomicity requires. That holds if they arrived in one reply, or if L1 still holds them all at a watermark after the
-// last change.
+// fromOneMoment reports whether the replies may be served after the last lock (see order.go), and were all true at the
+// same time, as MGET's atomicity requires. That holds if they arrived in one reply, or if L1 still holds them all at a
+// watermark after the last change.
 func (c *Cache) fromOneMoment(candidates []candidate) bool {
 	first := candidates[0].reply
 	arrived, confirmed := first.arrived.Load(), first.confirmed.get()
-	together := arrived != 0 // 0 means that the reply was overtaken, so its time is unknown
+	together := arrived != 0 // 0 means that another reply or a lock returned during the fetch, so the age is unknown
 	needed := c.clock.barrier.Load()
 	for i := range candidates {
 		e, reply := candidates[i].entry, candidates[i].reply

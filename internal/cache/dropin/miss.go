@@ -32,9 +32,9 @@ type Miss struct {
 
 	token   localcache.Token
 	began   localcache.Instant
-	started stamp // the clock's latest stamp when the miss began
+	started stamp // the clock's latest stamp when the miss began: see Cache.Overtaken
 	running *keyMisses
-	spare   keyMisses // backs running if this is the key's only miss, which saves an allocation
+	spare   keyMisses // the memory behind running if the key had no other miss, which saves an allocation
 	ended   bool
 }
 
@@ -91,8 +91,8 @@ func (c *Cache) newMiss(parts []string, at int, key string, ttl time.Duration, e
 	}
 }
 
-// start registers a miss as running, and decides whether L1 will cache its reply. Both admission and mayFill must
-// agree. The caller charges the budget.
+// start registers a miss as running, and decides whether L1 will cache its reply. The reply must be read often enough
+// (see admission), and mayFill must report true. The caller charges the budget for the fill's extra commands.
 func (c *Cache) start(m *Miss, parts []string, mayFill func() bool) {
 	stripe := c.misses.lock(m.hash)
 	defer stripe.Unlock()

@@ -76,8 +76,8 @@ func (r *risingStamp) raise(to stamp) {
 type keyOrder struct {
 	observed risingStamp // when Redis last returned something about the key that L1 did not hold
 
-	// changed is like observed, but ignores an MGET that returned the cached value: see entry.refetched. All replies of
-	// the entry have been true since changed.
+	// changed is like observed, but ignores an MGET that returned the cached value: see entry.refetched. No cached
+	// reply of the key is known to have changed after this stamp.
 	changed risingStamp
 
 	latest atomic.Int64 // the arrival of the key's latest reply, or noLatest
@@ -93,7 +93,7 @@ type arrival struct {
 }
 
 // neededWatermark returns the time up to which L1 must have applied all invalidations before it serves a reply. arrived
-// is when Redis last returned the reply. 0 means that the reply can be served at once.
+// is when Redis last returned the reply. A result of 0 means that the reply can be served at once.
 func (o *keyOrder) neededWatermark(arrived, barrier stamp) stamp {
 	switch {
 	case !o.isLatest(arrived):
@@ -117,8 +117,10 @@ func (o *keyOrder) observeUnchanged(at stamp) { o.observed.raise(at) }
 
 func (o *keyOrder) forgetLatest() { o.latest.Store(noLatest) }
 
-// setLatest stores an arrival in a reply's stamp, and so makes that reply the key's latest. An overtaken reply may be
-// older or newer than the latest reply. If the two are different replies, neither counts as the latest afterwards.
+// setLatest stores a reply's arrival time in arrived, and makes that reply the key's latest, which hits without waiting
+// for the key's other replies to be confirmed. It does neither if a lock or another reply returned during the fetch
+// (a.overtaken). The reply may then be older or newer than the latest reply. If the two are different replies, neither
+// counts as the latest afterwards.
 func (o *keyOrder) setLatest(arrived *atomic.Int64, a arrival) {
 	switch {
 	case !a.overtaken:
@@ -155,8 +157,8 @@ func (c *Cache) observe(key string) {
 	}
 }
 
-// inOrder reports whether a reply is known to obey the ordering rule, without reading the server's watermark. If not,
-// confirm decides.
+// inOrder reports whether a reply is known to be no older than the last lock, and than all that Redis has returned
+// about its key. It does not read the server's watermark. After false, confirm decides.
 func (c *Cache) inOrder(e *entry, reply *CachedReply) bool {
 	needed := e.order.neededWatermark(reply.arrived.Load(), c.clock.barrier.Load())
 	return needed == 0 || reply.confirmed.get() >= needed
@@ -189,7 +191,7 @@ func (c *Cache) catchUp(needed stamp, candidates ...candidate) bool {
 	if c.confirm(s, needed, candidates...) {
 		return true
 	}
-	if !s.Shard.Live() { // while tracking is down, only ServeStale answers, and it gives up ordering
+	if !s.Shard.Live() { // while tracking is down, only ServeStale answers, even right after a lock
 		return c.reader.OnDisconnect == readpolicy.ServeStale
 	}
 	barrier := c.clock.barrier.Load()

@@ -48,9 +48,9 @@ func (c *Cache) Query(ctx context.Context, bound time.Duration) Query {
 	return Query{Query: readpolicy.Query{Began: now, NotBefore: now.Add(-bound), Bounded: true}}
 }
 
-// recordedQuery is Query inside the Compute of a derived value. The query is always bounded, because the Compute may
-// have readers with a tighter bound. ServeStale still applies where it would for a direct read. A Redis reply has no
-// flag for staleness, so the lookup reports it to the Compute through acceptsStale.
+// recordedQuery is Query inside the Compute of a derived value. The query always counts as having its own staleness
+// bound, because readers with a tighter bound may share the derived value. ServeStale still applies where it would for
+// a direct read. A Redis reply has no flag for staleness, so the lookup reports it to the Compute through acceptsStale.
 func (c *Cache) recordedQuery(now localcache.Instant, bound time.Duration, call *inflight.Call) Query {
 	q := Query{Inputs: call.Inputs}
 	if bound < 0 {

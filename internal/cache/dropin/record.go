@@ -12,8 +12,8 @@ import (
 // answer.
 const Uncached = "Compute sent a command that L1 does not cache through a drop-in client"
 
-// commandsPerInput is credited to the budget for each input of a derived value, and pays for a usual fill. Hits of
-// derived values save commands too, but the budget does not see them.
+// commandsPerInput is added to the budget of extra commands for each input of a derived value, and pays for a usual
+// fill. Without it the inputs might never be cached, because hits of derived values earn the budget nothing.
 const commandsPerInput = 2
 
 // A Recording collects the keys that one call of a drop-in client reads, as inputs of the derived value being computed.

@@ -19,7 +19,7 @@ import (
 type CachedReply struct {
 	command   string // see commandOf
 	deadline  localcache.Instant
-	arrived   atomic.Int64 // when Redis last returned it without being overtaken, or 0: see order.go
+	arrived   atomic.Int64 // when Redis last returned it with no lock or other reply in between, or 0: see order.go
 	flags     atomic.Uint32
 	size      int32 // of message or value, in bytes, at most math.MaxInt32
 	value     any   // instead of message: the value of a go-redis command, or Absent

@@ -20,7 +20,7 @@ type missStripe struct {
 type keyMisses struct {
 	count       int
 	filler      *Miss       // the latest miss whose reply will be cached
-	lastArrival risingStamp // when the last reply about the key arrived; it overtakes earlier misses
+	lastArrival risingStamp // when the last reply about the key arrived; misses from before may return older data
 }
 
 func (t *missTable) lock(k localcache.Key) *missStripe {

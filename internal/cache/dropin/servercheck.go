@@ -15,8 +15,8 @@ import (
 // tracking connection then says nothing about the data that go-redis reads. So a hit has a second condition: within the
 // staleness bound, go-redis itself must have begun a round trip that reached the tracked server.
 
-// A ServerCheck records when one go-redis client last reached the tracked server. Each fill updates that time. A check
-// at each heartbeat updates it for a client whose reads all hit.
+// A ServerCheck records when one go-redis client last reached the tracked server. Each fill updates that time. A
+// periodic check updates it for a client whose reads all hit.
 type ServerCheck struct {
 	confirmed atomic.Int64 // that time, as a localcache.Instant; every hit reads it
 
@@ -202,8 +202,8 @@ func (s *ServerCheck) run(ctx context.Context) {
 	}
 }
 
-// take returns the work for one iteration of run: doubts to examine, or a check that readers wait for. If no check will
-// run, it fails the waiting readers' check.
+// take returns the work for one iteration of run: signs of a failover to examine, or a server check that readers wait
+// for. If no check will run, it fails the waiting readers' check.
 func (s *ServerCheck) take(stop bool) (doubts int, waiting *round, ended bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -221,8 +221,8 @@ func (s *ServerCheck) take(stop bool) (doubts int, waiting *round, ended bool) {
 	return s.doubts, waiting, ended
 }
 
-// settle removes the doubts that Server.Recheck has examined. Only round trips that begin afterwards confirm the
-// server.
+// settle removes the signs of a failover (see Doubt) that Server.Recheck has examined. Only round trips that begin
+// afterwards confirm the server.
 func (s *ServerCheck) settle(doubts int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

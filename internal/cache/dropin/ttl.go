@@ -10,8 +10,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// An expiry is the time at which an entry's key expires in Redis, from which L1 answers TTL and PTTL. It has its own
-// arrival stamp for the ordering rule, because an unchanged value does not prove an unchanged TTL.
+// An expiry is the time at which an entry's key expires in Redis, from which L1 answers TTL and PTTL. It records its
+// own arrival from Redis (see order.go), because an unchanged value does not prove an unchanged TTL.
 type expiry struct {
 	instant atomic.Int64 // a localcache.Instant, neverExpires or keyAbsent
 	arrived atomic.Int64 // when Redis last returned the TTL, like CachedReply.arrived
@@ -88,6 +88,6 @@ func (c *Cache) lookupTTL(ctx context.Context, found candidate, unit time.Durati
 		n = int64(left / unit)
 	}
 	found.reply = &CachedReply{message: c.config.Messages.Integer(n, e.first.deadline), value: left}
-	found.reply.mark(wasHit) // keeps admission from counting this reply, which had no fill
+	found.reply.mark(wasHit) // this reply was computed, not fetched, so its hit must not count as a useful fill
 	return c.serve(&found)
 }
