@@ -11,7 +11,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// An Index finds the sets that contain a key. The zero value is ready. No method blocks.
+// An Index maps each Redis key to the derived values that have read it, so that an invalidation reaches them. A [Set]
+// of inputs stands for each derived value. The zero value is ready. No method blocks.
 //
 // Call its methods after the change has taken effect for readers, such as after the eviction from L1. A concurrent
 // computation then either reads the new state, or has already added the key and is invalidated.
@@ -25,14 +26,15 @@ type Index struct {
 	// invalid.
 	graph    sync.Mutex
 	local    *localcache.Cache
-	retained int64 // the bytes of the sets that are kept only because other sets refer to them
+	retained int64 // the bytes of the sets whose derived value is gone, but which other sets still refer to
 
 	owned      map[uint64]*Set // by ticket: see DropAfter
 	lastTicket uint64
 }
 
-// SetBudget sets the L1 that is charged for the sets whose own values have left it, but which other sets still need.
-// Those sets may take half of L1. Call SetBudget before NewSet.
+// SetBudget sets the L1 whose memory limit pays for retained sets. A set is retained if its derived value has left L1,
+// but another derived value was computed from that value. Retained sets may take half of L1. Call SetBudget before
+// NewSet.
 func (x *Index) SetBudget(local *localcache.Cache) { x.local = local }
 
 // A stripe is one lock's share of the index. It maps each input to the first link of a list of the sets with that

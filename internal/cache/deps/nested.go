@@ -39,7 +39,8 @@ func (s *Set) Include(child *Set) {
 		if child.unpushed {
 			s.noteUnpushed(child.absentAt)
 		}
-		// Check after dependOn. That adds no edge to a set that is already invalid, so nothing else would pass this on.
+		// Check child after dependOn, which adds no edge to a child that is already invalid. Without this check, s
+		// would stay valid although it has read an outdated value.
 		if end := child.End(); end != nil {
 			s.refuse(end)
 		}
@@ -143,7 +144,7 @@ func (s *Set) retain() bool {
 		return false
 	}
 	limit := x.local.Stats().MaxBytes / 2
-	if s.dependents == nil { // no invalidation needs the set, only Names does, so it gets less room
+	if s.dependents == nil { // only diagnostics (Names) still need the set, so it gets less memory
 		limit /= 4
 	}
 	fits := x.retained+bytes <= limit

@@ -34,7 +34,7 @@ var (
 type End struct {
 	Input   string // the key or prefix that is the cause; may be empty
 	Reason  string // a sentence; it lacks its subject if Input is set
-	Changed bool   // the input was written
+	Changed bool   // the cause is a write of Input
 }
 
 // These are values of End.Reason whose subject is the input.
@@ -53,7 +53,8 @@ func (e *End) String() string {
 	return fmt.Sprintf("the input %.200q %s", e.Input, e.Reason)
 }
 
-// A source is a server that sends the invalidations of some inputs, together with its epoch when they were read.
+// A source is a server that sends the invalidations of some inputs, with its epoch when they were read. A disconnect or
+// a flush ends the epoch, and so invalidates the set.
 type source struct {
 	shard   *localcache.Shard
 	epoch   uint64
@@ -65,7 +66,7 @@ type source struct {
 type Set struct {
 	end      atomic.Pointer[End]
 	sources  []source
-	first    [1]source   // backs sources for one server, so that a hit reads one cache line of the set
+	first    [1]source   // the array behind sources for one server, so that a hit reads one CPU cache line
 	mirrored bool        // an input comes from a mirror
 	dropIn   bool        // an input comes from a drop-in client
 	unpushed bool        // an input was not found, and Redis will send no invalidation when it is created
@@ -110,15 +111,15 @@ func (s *Set) finish(end *End) {
 	s.end.CompareAndSwap(nil, end)
 }
 
-// refuse is finish for a read whose result cannot be cached. Its reason replaces that of a changed input, because
-// computing again would cure only the change.
+// refuse makes the set invalid because a read's result cannot be cached. That reason replaces an earlier "has changed",
+// which would suggest that computing the value again could help.
 func (s *Set) refuse(end *End) {
 	if s.finish(end); !end.Changed && s.end.Load().Changed {
 		s.end.Store(end)
 	}
 }
 
-// record calls do under the lock, unless the set is nil, is sealed or has failed.
+// record calls do under the lock, unless the set is nil or sealed, or already has an error for Seal to return.
 func (s *Set) record(do func()) {
 	if s == nil {
 		return
@@ -204,7 +205,9 @@ func (s *Set) insert(l *link) {
 // follow makes the set depend on a primary's invalidations. replica, which may be nil, may answer the read instead.
 func (s *Set) follow(in input, primary, replica *servers.Server) {
 	epoch := primary.Shard.Epoch()
-	if epoch == 0 || primary.Degraded() { // in this order, because a server is marked degraded before its epoch begins
+	// Read the epoch before Degraded. A server is marked as sending no invalidations before its new epoch begins, so
+	// the other order could accept an input that nothing invalidates.
+	if epoch == 0 || primary.Degraded() {
 		s.refuse(&End{Input: in.String(), Reason: untracked})
 	}
 	s.addSource(source{primary.Shard, epoch, primary})
@@ -221,8 +224,8 @@ func (s *Set) addSource(from source) {
 	}
 }
 
-// Confirm records the epoch under which a key was read, and when the value expires. An epoch that Add has not noted
-// means that the key has moved to another server in between, so the set becomes invalid.
+// Confirm records when an input expires, and the epoch of the server that answered its read. Each reconnect or flush
+// begins a new epoch. If Add has not seen that epoch, an invalidation may have been missed, so the set becomes invalid.
 func (s *Set) Confirm(key string, epoch uint64, deadline localcache.Instant) {
 	s.record(func() {
 		s.deadline = min(s.deadline, deadline)
@@ -235,8 +238,9 @@ func (s *Set) Confirm(key string, epoch uint64, deadline localcache.Instant) {
 	})
 }
 
-// NoteUnpushed records an input that was not found at absentAt, and whose creation will send no invalidation. The set
-// is then valid only for readers whose staleness bound and last fence precede absentAt.
+// NoteUnpushed records an input that was not found at absentAt, and whose creation will send no invalidation. The
+// derived value then answers only reads whose staleness bound reaches back before absentAt, and only until the next
+// fence.
 func (s *Set) NoteUnpushed(absentAt localcache.Instant) {
 	s.record(func() { s.noteUnpushed(absentAt) })
 }
@@ -273,7 +277,7 @@ func (s *Set) Seal() error {
 
 var released = &End{Reason: "a later computation has replaced it"}
 
-// Discard is Release with a reason.
+// Discard is Release, and records reason as why the derived value is invalid, unless it already is.
 func (s *Set) Discard(reason string) {
 	s.finish(&End{Reason: reason})
 	s.Release()
@@ -306,8 +310,8 @@ func (s *Set) inputs() ([]*link, []*edge) {
 // deadline. It is on the hit path.
 func (s *Set) Covers(notBefore localcache.Instant) bool {
 	for _, from := range s.sources {
-		// Read the watermark first. Any write before the watermark has then already ended the epoch or the set, which
-		// the later checks see.
+		// Read the watermark first. A write before that watermark has already invalidated the set or ended the server's
+		// epoch, so the later checks cannot miss the write.
 		if from.shard.AsOf() < notBefore || from.shard.Epoch() != from.epoch {
 			return false
 		}

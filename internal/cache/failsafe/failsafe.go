@@ -30,12 +30,13 @@ type Config struct {
 // A Store implements readthrough.FailSafe. Forget, Flush and Close may be called on nil.
 type Store struct {
 	config  Config
-	view    *localcache.View[entry] // keyed by the Twin of each cache key's hash
+	view    *localcache.View[entry] // the last good values, each under a second hash (Key.Twin) of its item's key
 	shard   *localcache.Shard
 	deleted *readthrough.LagMarks
 	logged  sync.Map // the set of obstacles that have been logged
 
-	mu        sync.Mutex // makes the check of a token and the fill one step
+	// mu keeps a deletion from coming between the check of a dropLog token and the storing of the value.
+	mu        sync.Mutex
 	drops     dropLog
 	scheduled map[localcache.Key]struct{} // the items that checkScheduled has yet to check
 	checking  bool                        // a goroutine is in checkScheduled
@@ -52,7 +53,7 @@ type entry struct {
 type failure struct {
 	err      error
 	until    localcache.Instant // when the pause of RetryAfter ends
-	doubtful bool               // err is a timeout that may be one request's own, not the database's
+	doubtful bool               // err is a timeout that one request's deadline may have caused
 }
 
 // failureBytes is the heap size of the atomic.Pointer that entry.failure points to.
@@ -124,8 +125,8 @@ func (s *Store) remember(o readthrough.Observation) {
 		e.proof = s.newProof(&o, known)
 		cost += proofBytes
 	}
-	// The dropLog token decides whether the value may be stored. An L1 token cannot, because it also ends when an
-	// unrelated key of its stripe is invalidated. So take a new L1 token, and retry if such a key ends it.
+	// The dropLog token says whether the value was dropped during the fetch. Fill needs an L1 token too, which an
+	// invalidation of an unrelated key can end. So take a new L1 token, and retry if that happens.
 	for again := s.drops.isValid(o.Hash, o.Token); again; {
 		again = s.view.Fill(twin, s.view.Token(twin, s.shard), e, o.Expires.Add(s.config.MaxAge), cost) == localcache.FillInvalidated
 	}

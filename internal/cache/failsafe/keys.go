@@ -14,8 +14,9 @@ import (
 )
 
 // KeyTracking configures a store for per-key tracking. Redis then sends invalidations only for keys that the node has
-// read ("registered"), and so none for a deletion's note. The store relies on the invalidation of the item's own key
-// instead. That may be a write or a deletion, so the store then checks the tombstone.
+// read ("registered"), and so none for the extra key ("note") with which Delete tells other nodes to drop a last good
+// value. The store relies on the invalidation of the item's own key instead. That may be a write or a deletion, so the
+// store then checks the tombstone.
 //
 // The store leaves no missing key registered, such as a note or an expired item. Redis removes a key from its tracking
 // table only when the key changes, so missing keys would fill the table.
@@ -46,13 +47,15 @@ func (k *KeyTracking) knownLosses(key string) (known losses) {
 	return known
 }
 
-// newProof returns the proof for a new last good value. Unless the fetch has registered the key for tracking, it also
-// schedules a tombstone check. The caller holds mu.
+// newProof returns the record of up to when a new last good value is known not to be deleted. Unless Redis already
+// tracks the key because of the fetch, it also schedules a tombstone check. The caller holds mu.
 func (s *Store) newProof(o *readthrough.Observation, known losses) *proof {
 	k := s.config.KeyTracking
 	owner := k.owner(o.Key)
-	dated := o.Fetched.Add(k.Node.RemoteTimeout) // how late a tombstone from the time of the fetch may be dated
-	limit := dated.Add(k.Node.RemoteTimeout)     // allows for a slow reply, which makes that date later still
+	// A deletion's time is estimated from its tombstone's TTL. A deletion from before the fetch may seem as late as
+	// dated, and with a slow reply as late as limit.
+	dated := o.Fetched.Add(k.Node.RemoteTimeout)
+	limit := dated.Add(k.Node.RemoteTimeout)
 	p := &proof{until: o.Fetched, tombstonesFrom: o.Fetched, limit: limit, epoch: owner.LatestEpoch()}
 	p.promptUntil = dated
 	if o.Stored { // no deletion happened during the load, or it would have ended the lease
@@ -93,7 +96,8 @@ func (s *Store) Pushed(hash localcache.Key) {
 	}
 }
 
-// currentProof extends an entry's proof, and returns a copy of it. See proof.extend for lapsed.
+// currentProof returns up to when a last good value is known not to be deleted, as of the current watermark. lapsed
+// means that a deletion may have gone unnoticed: see proof.extend.
 func (s *Store) currentProof(e *entry) (p proof, lapsed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,7 +117,8 @@ func (s *Store) schedule(hash localcache.Key) {
 func (s *Store) checkScheduled(ctx context.Context) {
 	for hashes := s.takeScheduled(); len(hashes) > 0; hashes = s.takeScheduled() {
 		items := s.held(hashes)
-		epochs := s.register(ctx, items) // first, so that a deletion sends an invalidation or is found below
+		// Track the keys before reading the tombstones. Otherwise a deletion in between would go unnoticed.
+		epochs := s.register(ctx, items)
 		for _, item := range s.checkTombstones(ctx, items) {
 			s.markRegistered(item, epochs[item.hash])
 		}
@@ -128,8 +133,8 @@ func (s *Store) takeScheduled() []localcache.Key {
 	return hashes
 }
 
-// register asks Redis to track the keys of the items that have an attempt left. For each success, it returns the epoch
-// of the tracking connection.
+// register asks Redis to track the items' keys, except those that have used up maxAttempts. For each success, it
+// returns the epoch of the tracking connection, which changes with each reconnect.
 func (s *Store) register(ctx context.Context, items []item) (epochs map[localcache.Key]uint64) {
 	k := s.config.KeyTracking
 	s.mu.Lock()

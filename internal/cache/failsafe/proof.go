@@ -13,21 +13,22 @@ type proof struct {
 	// would also drop a value that was loaded after its deletion.
 	tombstonesFrom localcache.Instant
 
-	// limit caps tombstonesFrom, so that a tombstone from well after the fetch counts even if its invalidation was
-	// lost.
+	// limit caps tombstonesFrom, which rises with the watermark. So a deletion from well after the fetch still drops
+	// the value, even if its invalidation was lost.
 	limit localcache.Instant
 
 	// A missing tombstone proves nothing if Redis may have lost it since the last check.
 	losses losses // the servers' run IDs and eviction counts at that check
-	// A check before promptUntil directly follows the fetch or the invalidation, and so ignores evictions.
+	// A tombstone check before promptUntil directly follows the fetch or the key's invalidation. Redis has hardly had
+	// time to evict a tombstone, so that check ignores evictions.
 	promptUntil localcache.Instant
 
-	epoch    uint64 // of the key's tracking connection; a new epoch ends the registration
+	epoch    uint64 // identifies the tracking connection; after a reconnect, Redis no longer tracks the key
 	state    registration
 	attempts uint8 // how many more times the store may try to register the key
 
-	// outlivedEpoch means that the key stayed registered until its epoch ended, and was invalidated only afterwards.
-	// The next successful check resets it.
+	// outlivedEpoch means that Redis tracked the key for as long as the tracking connection lasted, and that the key's
+	// invalidation came only afterwards. The next successful tombstone check resets it.
 	outlivedEpoch bool
 }
 
@@ -50,7 +51,7 @@ const (
 // invalidation. It reports whether the proof has lapsed: a deletion may have gone unnoticed while the tracking
 // connection worked.
 func (p *proof) extend(owner *servers.Server) (lapsed bool) {
-	watermark := owner.Shard.AsOf() // read before the epoch is checked, so that it belongs to that epoch
+	watermark := owner.Shard.AsOf() // read first, so that it is not from a later connection that does not track the key
 	if p.state == pushed || p.epoch != owner.LatestEpoch() {
 		return true
 	}
