@@ -26,9 +26,11 @@ type CacheActivity struct {
 	Name      string        `json:"name"`
 	Prefix    keycodec.Text `json:"prefix"`
 	Hits      uint64        `json:"hits"`      // from L1
-	Announced uint64        `json:"announced"` // invalidations under the prefix
-	Evicted   uint64        `json:"evicted"`   // invalidations that evicted an unexpired L1 entry
-	Loads     uint64        `json:"loads"`     // items that this node has loaded
+	Announced uint64        `json:"announced"` // invalidations from Redis or the bus for its keys
+	// Evicted counts the invalidations from Redis or the bus that evicted an unexpired L1 entry. An entry that this
+	// node's own write evicts does not count.
+	Evicted uint64 `json:"evicted"`
+	Loads   uint64 `json:"loads"` // items that this node has loaded
 }
 
 // A Report is what InspectHandler returns for the parameter top.
@@ -37,7 +39,7 @@ type Report struct {
 	Prefixes  []keycodec.Text `json:"prefixes"`
 	Caches    []CacheActivity `json:"caches"`
 	Mirrors   []keycodec.Text `json:"mirrors,omitempty"` // their prefixes
-	Strange   uint64          `json:"strange"`           // equals Unmatched; older versions of the command read it
+	Strange   uint64          `json:"strange"`           // equals Unmatched, for older versions of the nearcache CLI
 	Unmatched uint64          `json:"unmatched"`         // invalidations of keys that belong to no cache
 	Hot       []hotkeys.Count `json:"hot"`
 	Announced []hotkeys.Count `json:"announced"`

@@ -10,7 +10,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// SetBypass sets the bypass flags of one cache, or of all caches if the name is empty, on every node of the bus.
+// SetBypass sets the bypass flags of one cache, or of all caches if the name is empty. With a bus, it also publishes
+// the setting to the other nodes.
 func (n *Node) SetBypass(ctx context.Context, cache string, flags uint8) error {
 	at := time.Now().UnixNano()
 	for _, known := range n.Caches.knownBypasses() {

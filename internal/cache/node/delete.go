@@ -16,14 +16,15 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// A Deleter deletes keys from Redis, evicts them from the node, and announces them.
+// A Deleter deletes keys from Redis and evicts them from this node's L1. With a bus, it also publishes the keys to the
+// other nodes.
 type Deleter struct {
 	node   *Node
 	remote *l2.Store
 }
 
-// Delete deletes Redis keys, and leaves tombstones for at least goneTTL. It returns nil, or one result per key. The
-// caller must have called Node.Begin.
+// Delete deletes Redis keys, and leaves tombstones for at least goneTTL. It returns nil if all keys succeeded, and
+// otherwise one error or nil for each key. The caller must have called Node.Begin.
 func (d *Deleter) Delete(ctx context.Context, full []string, goneTTL time.Duration) []error {
 	d.node.Overwritten(full...)
 	defer d.node.Overwritten(full...)

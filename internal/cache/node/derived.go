@@ -19,8 +19,8 @@ type Derived struct {
 	Hits      func() uint64
 }
 
-// RegisterDerived adds a cache of derived values, and returns the L1 shard for its entries. That shard never makes an
-// entry stale, because a derived value's freshness depends on its inputs.
+// RegisterDerived adds a cache of derived values, and returns the L1 shard for its entries. That part of L1 has no
+// watermark to fall behind, because each derived value checks the watermarks of its own inputs.
 func (d *Directory) RegisterDerived(name string, cache Derived) (*localcache.Shard, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

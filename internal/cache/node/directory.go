@@ -21,8 +21,8 @@ import (
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-// A Member is a cache as the receiver of the invalidations under its prefix. Its methods run on the goroutine that
-// reads the tracking connection, and must not block.
+// A Member is a cache as the receiver of the invalidations under its prefix. Its methods may run on the goroutine that
+// reads the tracking connection, so they must not block.
 type Member interface {
 	Invalidate(full string, cause localcache.Cause)
 	Flushed(why servers.FlushReason)

@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// EmbeddedAddress is the address of every store of package embedded.
+// EmbeddedAddress is the Redis address in the options of every in-process store of package embedded.
 const EmbeddedAddress = "embedded"
 
 // An EmbeddedStore is an in-process store of package embedded. Its connections return it from RemoteAddr, so a node

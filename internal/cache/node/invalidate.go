@@ -85,13 +85,14 @@ func (n *Node) help(ctx context.Context, full []string) {
 func (n *Node) Fence(ctx context.Context) error {
 	began := localcache.Now()
 	err := n.Servers.Fence(ctx)
-	// Without Redis, drop them even after a failure: a session's request is still served, and must reach the loader.
+	// Without Redis, drop the values that are only in L1 even if the fence has failed. A session's request goes on
+	// after that error, and must reach the loader to see its own write.
 	if err == nil || n.NoRedis {
 		n.Unstored.Flush()
 	}
 	if err == nil {
 		for _, m := range n.Mirrors.all() {
-			// If this check of the cluster's slots fails, the mirror's reads repeat it.
+			// In a cluster, check that no slot has moved unnoticed. If the check fails, the mirror's reads repeat it.
 			_ = n.Servers.CheckPlacement(ctx, n.Servers.All(), began)
 			m.Fenced(began)
 		}

@@ -25,7 +25,7 @@ func (l *listener) Bypasses() map[string]peers.Bypass { return l.Caches.knownByp
 
 func (l *listener) Flushed(why servers.FlushReason) {
 	if why != servers.FlushReconnect {
-		l.Unstored.Flush() // no server's flush covers the values that are only in L1
+		l.Unstored.Flush() // values that are only in L1 belong to no server, so clear them separately
 	}
 	(*Node)(l).flushed(why)
 }
@@ -36,8 +36,8 @@ func (l *listener) Wake() {
 	l.Remote.Unannounced.Wake()
 }
 
-// Connected is called when a tracking connection is up. It starts to reread the entries that L1 held before the
-// disconnect.
+// Connected is called when a tracking connection is up. If L1 still has entries from before the disconnect, and the
+// node remembers their keys, it starts to fetch them again.
 func (l *listener) Connected(s *servers.Server, resumed bool) {
 	n := (*Node)(l)
 	if resumed {

@@ -31,7 +31,7 @@ type Mirror struct {
 
 // A MirrorHealth is what a mirror contributes to Client.Health.
 type MirrorHealth struct {
-	Unloaded bool   // the program has the mirror, but its first scan has not finished
+	Unloaded bool   // the mirror is open, but its first scan of Redis has not finished
 	Answers  bool   // default reads are answered without Redis
 	Failure  string // why the mirror is out of sync, or ""
 	Warning  string // how the mirror can lose keys, or ""

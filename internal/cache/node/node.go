@@ -50,7 +50,7 @@ type Config struct {
 	NoRedis           bool
 	RequireBus        bool          // see Options.Tracking
 	StartWithoutRedis bool          // see Options
-	DegradedTTL       time.Duration // see Options; negative turns L1 off
+	DegradedTTL       time.Duration // see Options; negative turns L1 off while a server sends no invalidations
 
 	// The root package defines the public error types.
 	WrongType func(key, kind string) error
@@ -69,8 +69,8 @@ type Node struct {
 	Watcher Watcher
 
 	Local *localcache.Cache
-	// Unstored is the L1 shard for loaded values that Redis did not accept. Redis never invalidates them, so its
-	// watermark is too old for every read.
+	// Unstored is the L1 shard for loaded values that Redis did not store. Redis may never invalidate them, so its
+	// watermark is too old for every read. A read compares the start of the load with its staleness bound instead.
 	Unstored      *localcache.Shard
 	Servers       *servers.Pool
 	Remote        *l2.Store
@@ -82,7 +82,7 @@ type Node struct {
 	MissPredictor inflight.MissPredictor
 	Refiller      refill.Refiller
 	Relays        relay.Set
-	SharedParts   *heapsize.Ledger             // counts memory that derived values share only once
+	SharedParts   *heapsize.Ledger             // counts memory once if several derived values share it
 	OnModified    func(cache string)           // set by nearcachetest before the first cache: see readonly.Watch
 	Inputs        deps.Index                   // finds the derived values that depend on a key
 	Names         *names.Budget                // memory for the keys to reread after a reconnect; nil for none
@@ -100,7 +100,7 @@ type Node struct {
 	Flushes [servers.FlushReasons]atomic.Int64
 	Resumed atomic.Uint64 // reconnects after which L1 was still valid
 
-	avoidablePushes atomic.Int64 // invalidations of keys outside all mirrors: see WatchPushCost
+	avoidablePushes atomic.Int64 // invalidations from Redis, except those that a mirror needs: see WatchPushCost
 
 	warned sync.Map // the messages of WarnOnce
 
@@ -113,7 +113,8 @@ type Node struct {
 // refreshes.
 const sideShare = 32
 
-// Open connects, and returns once the tracking connection is live.
+// Open connects to Redis and to the bus, as far as the node has them. With StartWithoutRedis, it also succeeds while
+// Redis is down, and connects in the background.
 func Open(ctx context.Context, config Config) (*Node, error) {
 	instruments, err := telemetry.New(config.Telemetry)
 	if err != nil {
@@ -197,7 +198,8 @@ func (n *Node) newPool(c servers.Config) *servers.Pool {
 	return servers.New(c)
 }
 
-// degradedMode returns the best mode for a server without tracking.
+// degradedMode returns how L1 stays current for a server that sends no invalidations: by the bus while that is up, and
+// otherwise by DegradedTTL alone. A negative DegradedTTL turns L1 off.
 func (n *Node) degradedMode() servers.Mode {
 	switch {
 	case n.DegradedTTL < 0:

@@ -11,7 +11,7 @@ import (
 )
 
 // Outage wraps the error of a write in ErrUnavailable if Redis has not answered, or cannot serve at the moment. It then
-// adds consequence to the message. It returns other errors unchanged, such as a refusal or the end of ctx.
+// adds consequence to the message. It returns other errors unchanged, such as a denial by the ACL or the end of ctx.
 func Outage(ctx context.Context, err error, consequence string) error {
 	if err == nil || send.Expired(ctx) || errors.Is(err, errs.ErrClosed) || send.NeedsOperator(err) {
 		return err

@@ -38,12 +38,14 @@ func (p *Pushes) tracks(key string) bool {
 }
 
 // ArriveAtOnce reports whether a key's invalidations come directly from its primary, not from a replica or the bus.
+// It reports false with per-key tracking, where Redis may send none.
 func (p *Pushes) ArriveAtOnce(full string) bool {
 	s := p.servers.Of("", full)
 	return s.PushesAll() && p.tracks(full) && s.FollowedReplica() == ""
 }
 
-// These are the intervals at which a read that waits for a lease polls its key, if no invalidation may come.
+// A read that waits for a lease normally wakes at the key's invalidation. If that may never come, the read polls the
+// key at these intervals.
 const (
 	shortestPoll = time.Millisecond
 	unpushedPoll = 50 * time.Millisecond
@@ -64,8 +66,8 @@ func (p *Pushes) PollInterval(full string, since localcache.Instant, limit time.
 	return limit
 }
 
-// DeletedSince reports for each key whether it was deleted after since[i], without an invalidation reaching this node.
-// It reads the tombstones of only those keys whose invalidations may have been missed.
+// DeletedSince reports for each key whether it may have been deleted after since[i], without an invalidation reaching
+// this node. It reads the tombstones of only those keys whose invalidations may have been missed.
 func (p *Pushes) DeletedSince(ctx context.Context, prefix string, keys []string, since []localcache.Instant) []bool {
 	deleted := make([]bool, len(keys))
 	var unsure []int
@@ -86,7 +88,8 @@ func (p *Pushes) mayMissDeletions(prefix, key string, since localcache.Instant) 
 	return !p.noRedis && (!p.tracks(prefix) || !p.servers.Of(prefix, key).TrackedSince(since, p.maxStaleness))
 }
 
-// MustCheck reports whether DeletedSince would ask Redis about a key, and could expect an answer.
+// MustCheck reports whether this node may have missed a deletion of a key after since, and Redis is responsive enough
+// to be asked for the key's tombstone.
 func (p *Pushes) MustCheck(prefix, key string, since localcache.Instant) bool {
 	s := p.servers.Of(prefix, key)
 	lagging := s.Pushes() && s.Shard.AsOf() < localcache.Now().Add(-p.maxStaleness)

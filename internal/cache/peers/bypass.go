@@ -50,8 +50,8 @@ func (l *Link) answerBypasses() {
 }
 
 // throttleInterval is the minimum time between a node's requests for bypass settings, and between its answers. After a
-// broker restart, a node may get a gap and a request from every other node. If it published a message for each, every
-// node would receive a number of messages that is quadratic in the fleet's size.
+// broker restart, a node may get both a notice of lost messages (a gap) and a request for each other node. If it
+// published a message for each, every node would receive a number of messages that is quadratic in the fleet's size.
 const throttleInterval = 250 * time.Millisecond
 
 // A throttle limits the rate of one type of message.

@@ -12,8 +12,9 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// gap handles a gap of the bus. An open gap (a disconnect) suspends L1. A closed gap lets L1 serve again, and first
-// clears L1 if messages may be lost.
+// gap handles the bus's notice that messages may be missing. An open gap is a disconnect, which suspends L1 if the bus
+// replaces tracking. A closed gap lets L1 serve again. If messages may be lost, it first clears the entries that depend
+// on the bus.
 func (l *Link) gap(_ context.Context, gap broadcast.Gap) {
 	l.delivery.Lock()
 	defer l.delivery.Unlock()
@@ -32,7 +33,7 @@ func (l *Link) gap(_ context.Context, gap broadcast.Gap) {
 	case !gap.MustFlush():
 	case l.NoRedis || !l.Source:
 		l.forget()
-	case live: // if the link was down, l.live below starts a new epoch, which refills L1 from Redis
+	case live: // if the link was down, l.live below discards L1's entries instead, and starts their refill
 		for t := range l.attached {
 			t.Gap() // keeps FailSafe's last good values, because Redis has tombstones for deleted keys
 		}
@@ -45,28 +46,30 @@ func (l *Link) gap(_ context.Context, gap broadcast.Gap) {
 		if l.mayResume() {
 			l.live(!gap.MustFlush())
 		} else {
-			// The replay may have ended before a failed fence began, so it does not cover that fence. Fence again now:
-			// a success resumes L1.
+			// A fence has failed during the outage. The replay of missed messages may have ended before that fence
+			// began, so L1 may still lack a write that the fence was waiting for. Fence again now: a success resumes
+			// L1.
 			l.beatNow.Give()
 		}
 	}
-	// After a complete replay no bypass setting is missing, so do not ask. Requests from every node to every node would
-	// only delay the fences.
+	// If the transport has replayed all missed messages, no SetBypass setting is missing, so do not ask for them.
+	// Requests from every node to every node would only delay the fences.
 	if gap.MustFlush() || l.question.failed.Load() {
 		l.askBypasses()
 	}
 }
 
-// isLostReader reports whether a gap only means that a node without known writes has become unresponsive. Such a gap
-// needs no flush on a transport with replay, which reports any message that it could not deliver. The bus cannot filter
-// the gap itself: it ignores only nodes that never published, and every node publishes a bypass request.
+// isLostReader reports whether a notice of missing messages (a gap) only means that a node without known writes has
+// become unresponsive. L1 need not be cleared then, if the transport replays messages and reports any that it could not
+// deliver. The bus cannot filter the gap itself: it ignores only nodes that never published, and every node publishes a
+// request for the SetBypass settings.
 func (l *Link) isLostReader(gap broadcast.Gap) bool {
 	lostNode := gap.Reason == broadcast.OriginLost && gap.Origin != "" && !gap.Open
 	return lostNode && l.Bus.Capabilities().Replay && !l.writers.has(gap.Origin)
 }
 
-// closed handles a bus that is closed before its client. No invalidation will ever arrive again, so closed clears L1,
-// which even ServeStale must not serve.
+// closed handles a bus that is closed before its client. No message will ever arrive again, so closed clears the L1
+// entries that depend on the bus. Even ServeStale must not serve them.
 func (l *Link) closed() {
 	l.delivery.Lock()
 	defer l.delivery.Unlock()

@@ -21,8 +21,8 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// The version and the types of the messages that announce writes. A node clears L1 when it gets an unknown type or
-// version, so later releases can add types.
+// The version and the types of the messages that announce writes. After an unknown type or version, a node clears the
+// L1 entries that depend on the bus. So later releases can add types.
 const (
 	announcementVersion = 1
 
@@ -42,7 +42,9 @@ type Config struct {
 	Handler Handler
 	Spawn   func(do func(context.Context)) // runs do on a goroutine that Close waits for; does nothing after Close
 
-	Source  bool // the bus replaces tracking (RequireBus, or no Redis); otherwise it only helps degraded nodes
+	// Source means that the bus replaces tracking (RequireBus, or no Redis). Otherwise the bus only serves degraded
+	// nodes, whose server sends no invalidations.
+	Source  bool
 	Bounded bool // RequireBus is set: fences advance a watermark, so MaxStaleness holds
 	NoRedis bool
 
@@ -60,8 +62,8 @@ type Handler interface {
 	Bypasses() map[string]Bypass       // returns the known settings, by cache name
 
 	// Translate is called before Announced if the sender and this node do not share a Redis: see mixed.go. A node with
-	// Redis then deletes the item from Redis. A node without Redis maps the Redis key of a tagged item to its local
-	// key.
+	// Redis then deletes the item from Redis, if a loader can restore it. A node without Redis maps the Redis key of a
+	// tagged item to its local key.
 	Translate(key string)
 }
 
@@ -86,7 +88,7 @@ type Link struct {
 
 	delivery sync.Mutex // held while the link changes state and tells the servers
 	attached map[*servers.Tracking]bool
-	down     bool   // the bus has reported an open gap: its connection is down
+	down     bool   // the bus has reported that its connection is down
 	failed   uint64 // the number of the latest fence that has failed
 	covered  uint64 // L1 has applied every write that preceded the fence with this number
 
@@ -99,8 +101,8 @@ type Link struct {
 func New(config Config) *Link {
 	l := &Link{Config: config, stopStaleLimit: func() {}, beatNow: background.NewSignal(), attached: make(map[*servers.Tracking]bool)}
 	l.status.Server.Address = l.Bus.Capabilities().System
-	// Mark the link as up before subscribing. A gap can arrive before Subscribe returns, and a later call would
-	// overwrite the state that the gap has set.
+	// Mark the link as up before subscribing. The bus can report a disconnect before Subscribe returns, and marking the
+	// link afterwards would hide that disconnect.
 	l.live(false)
 	return l
 }
@@ -231,7 +233,7 @@ func (l *Link) AnnounceEverything(ctx context.Context) error {
 
 // publish sends a message, and waits until the broker has accepted it. If the broker is down and only degraded nodes
 // need the message, publish queues it instead, so that the write does not wait. If the queued message is dropped later,
-// the other nodes get a gap.
+// the bus tells the other nodes that they have missed a message.
 func (l *Link) publish(ctx context.Context, kind string, payload []byte) error {
 	if !l.Source && !l.Bus.Live(l.Topic) {
 		return l.enqueue(ctx, kind, payload)

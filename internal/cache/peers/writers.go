@@ -2,8 +2,8 @@ package peers
 
 import "github.com/go-nearcache/nearcache/internal/lists"
 
-// maxWriters is the minimum number of recent writers that a node remembers. The set needs a limit, because each start
-// of a process is a new origin.
+// maxWriters is the size of each of the two maps of writers. The maps need a limit, because a node gets a new ID on the
+// bus at each start.
 const maxWriters = 4096
 
 // writers is the set of nodes that have announced a write. When recent is full, it replaces older.
