@@ -22,8 +22,8 @@ type Call struct {
 	//  3. The load stores its result, because the invalidation of B came before the lease.
 	NotBefore localcache.Instant
 
-	// Only the Compute of a derived value sets the next three fields. Its NotBefore is that of its readers, because a
-	// later invalidation of an input still evicts the result through Inputs.
+	// Only the Compute of a derived value sets the next three fields. A Compute takes NotBefore from its readers
+	// instead, because a late invalidation of an input still evicts the result through Inputs.
 	Inputs  *deps.Set // records the keys that Compute reads
 	Flags   uint32    // readthrough.Flags that apply to the reads of Compute
 	Bounded bool      // the reader of the derived value accepts no stale input
@@ -82,8 +82,9 @@ func InputsOf(ctx context.Context) *deps.Set {
 // as a refresh, that a loader's read starts but does not wait for.
 func Outside(ctx context.Context) context.Context { return context.WithValue(ctx, callKey{}, nil) }
 
-// Enter returns the context for a loader call that serves the given claims. The caller must End the call. Enter returns
-// an ErrLoadCycle if ctx comes from a running loader of one of the same keys in the same cache.
+// Enter returns the context for a loader call for keys. claims are those keys' loads in the graph that detects
+// deadlocks. The caller must End the call. Enter returns an ErrLoadCycle if ctx comes from a running loader of one of
+// the same keys in the same cache.
 func (l *Limiter) Enter(ctx context.Context, cache string, keys []string, claims []*Claim) (context.Context, *Call, error) {
 	call := &Call{NotBefore: localcache.Now().Add(-readpolicy.Fresh), parent: CallOf(ctx), owner: l, cache: cache, keys: keys}
 	for outer := call.parent; outer != nil; outer = outer.parent {
@@ -127,5 +128,5 @@ func NoteAbsence(ctx context.Context) {
 	}
 }
 
-// Absences returns how many of the loader's reads have returned no item.
+// Absences returns how many of the loader's own reads of a cache have found no item, or have failed.
 func (c *Call) Absences() int64 { return c.absences.Load() }

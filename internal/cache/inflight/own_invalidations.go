@@ -3,8 +3,8 @@ package inflight
 import "github.com/go-nearcache/nearcache/localcache"
 
 // OwnInvalidations counts the invalidations that a load causes on its own node, because its lease and its result are
-// writes to Redis. There are up to three pushes, and one local eviction. They evict the key like any other
-// invalidation, but the statistics must not report them as changes of the item.
+// writes to Redis. It holds up to three invalidations from Redis, and one local eviction. They evict the key like any
+// other invalidation, but the statistics must not report them as changes of the item.
 type OwnInvalidations uint32
 
 const (
@@ -17,7 +17,7 @@ const (
 	NoInvalidations       OwnInvalidations = 0
 	LoadInvalidations                      = 2*ownPush + ownEviction // the load writes a lease, and then its result
 	RefreshInvalidations                   = ownPush + ownEviction   // a refresh writes only its result
-	ElectionInvalidations                  = 2 * ownPush             // a refresh sets and deletes its election key
+	ElectionInvalidations                  = 2 * ownPush             // a refresh sets and deletes a lock key
 )
 
 // ExcludeFromStats announces the invalidations that this node's next commands will cause for a key, so that the

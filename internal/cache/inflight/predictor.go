@@ -9,9 +9,9 @@ import (
 // MissPredictor guesses which keys Redis does not hold, so that a read can take its lease without a fetch. That saves
 // each reload a round trip. Without the guess, the mean read is up to 20 % slower in a simulation with Redis 1 ms away.
 //
-// A push does not say how its key has changed. But the pushes of a cached item mostly repeat one cycle: a deletion, a
-// lease, a value. This node knows what its own commands leave in the key, so their pushes do not advance the cycle,
-// however late they come.
+// An invalidation from Redis (a push) does not say how its key has changed. But the pushes of a cached item mostly
+// repeat one cycle: a deletion, a lease, a value. This node knows what its own commands leave in the key, so their
+// pushes do not advance the cycle, however late they come.
 //
 // No guarantee rests on a guess, so keys may displace each other and updates may race. The zero value is ready.
 type MissPredictor struct {
@@ -21,7 +21,7 @@ type MissPredictor struct {
 // A guess is what a key probably holds in Redis.
 type guess struct {
 	holds content
-	due   uint32 // pushes that this node's own commands have caused, and that have not arrived
+	due   uint32 // invalidations that this node's own commands have caused, and that have not arrived
 	own   OwnInvalidations
 }
 

@@ -39,11 +39,11 @@ type runningCall struct {
 	began     localcache.Instant
 	keptUntil localcache.Instant
 	ahead     int           // how many other loader calls were running when this call began
-	wanted    int           // how many of its keys have readers; at 0 the call is an orphan
+	wanted    int           // how many of its keys have readers; at 0 the call may be cancelled
 	place     *list.Element // its element in shedder.orphans, or nil
-	expiry    *time.Timer   // cancels an orphan at keptUntil; may be nil
+	expiry    *time.Timer   // cancels the call at keptUntil if it has no reader; may be nil
 	cancelled bool
-	counted   bool // shedder.late has counted this call
+	counted   bool // the call has lost its readers, and is counted in shedder.late
 }
 
 // Join counts a reader that waits for some keys. The reader must call Leave or LeaveAfter.
@@ -178,7 +178,7 @@ func (rc *ReaderCounts) orphanIfUnwanted(c *runningCall) {
 	rc.shedder.add(c)
 }
 
-// adopt takes a call off the list of orphans, and stops the timer that would cancel it.
+// adopt takes a loader call off the list of calls without a reader, and stops the timer that would cancel it.
 func (rc *ReaderCounts) adopt(c *runningCall) {
 	if c.place != nil {
 		rc.shedder.orphans.Remove(c.place)

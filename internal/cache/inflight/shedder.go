@@ -33,9 +33,9 @@ type shedder struct {
 	// the recent calls that were neither overdue nor likely to have queued.
 	usual   time.Duration
 	lowered localcache.Instant // when a call last lowered usual: see learn
-	last    time.Duration      // the duration of the last call that succeeded in time
+	last    time.Duration      // the duration of the last call that succeeded while not overdue, or still awaited
 	prompt  localcache.Instant // the start of the last call that succeeded before it was overdue
-	late    int                // calls begun since prompt that became orphans after the last success in time
+	late    int                // calls begun since prompt that have lost their readers; setting last resets it
 
 	// coupled turns load shedding off. The loader calls share their queries, so cancelling one call fails others.
 	coupled bool
@@ -62,8 +62,8 @@ const (
 	maxSpared = 4096
 )
 
-// add records a loader call that has lost its last reader. The call may be cancelled later, unless one of its keys is
-// spared.
+// add records a loader call that has lost its last reader. The call may be cancelled later, unless the previous load of
+// one of its keys was cancelled too.
 func (s *shedder) add(c *runningCall) {
 	if !c.counted && c.began >= s.prompt {
 		c.counted = true

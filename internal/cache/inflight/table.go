@@ -33,18 +33,18 @@ type Flight[T any] struct {
 
 	// The lock of the table's stripe guards the fields below. Only the goroutine that drives the flight changes Token
 	// and exclusive, so that goroutine reads them without the lock.
-	wanted    localcache.Instant // the latest notBefore that any of its readers has passed to Join
+	wanted    localcache.Instant // the instant up to which its readers need all writes: see Join
 	done      chan struct{}      // nil until a reader waits
 	successor *Flight[T]         // the next flight of the key, if that began while this flight ran
 	content   string             // the bytes that the flight has found in Redis: see Publish
 	expected  string             // the bytes that an earlier flight has found meanwhile: see Fetch
-	// exclusive means that the flight asks a primary, and took its token right after an invalidation of the key. While
-	// that token is current, L1 has no entry for the key, and no other flight can store one.
+	// exclusive means that the flight asks a primary, and took its permission to fill L1 (Token) right after it
+	// invalidated the key. While that token is current, L1 has no entry for the key, and no other flight can store one.
 	exclusive bool
 	fetching  bool // the flight is exclusive, and Fetch is waiting for its reply
 	ended     bool
 
-	loadToken localcache.Token   // the token of a load without a lease: see ShareLoad
+	loadToken localcache.Token   // lets a load without a lease fill L1, until an invalidation: see ShareLoad
 	loadBegan localcache.Instant // when that load began; 0 unless loadToken is set
 }
 
@@ -90,7 +90,7 @@ func (t *Table[T]) lock(k localcache.Key) *stripe[T] {
 // guarantee that, Join starts a new flight for the caller to lead. Join calls prepare before other readers can see the
 // new flight.
 //
-// A reader may join a flight whose token is still current, in two cases:
+// A reader may join a flight whose key has not been invalidated since it began (its token is current), in two cases:
 //
 //   - The flight began after notBefore. It asks a server that proves its role, or a replica that had come that far.
 //   - The watermark has reached notBefore. This node has then applied all earlier writes, and none ended the token.
@@ -101,7 +101,7 @@ func (t *Table[T]) lock(k localcache.Key) *stripe[T] {
 func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.Instant, prepare func(*T)) (f *Flight[T], leads bool) {
 	s := t.lock(name.Key)
 	defer s.Unlock()
-	// Read the watermark before checking the token. In the other order:
+	// Read the watermark before checking the token, which an invalidation of the key ends. In the other order:
 	//  1. Join finds the token of the running flight current.
 	//  2. A push ends that token, and a heartbeat moves the watermark past the write.
 	//  3. Join reads the new watermark, and the reader joins a flight that has fetched the old value.
@@ -114,8 +114,9 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 	if old != nil {
 		byFetch := old.Token.Current() && (old.began >= notBefore && !old.Confirmed || watermark >= notBefore) && old.Token.Of(from.Shard)
 		if t.RegistersKeys {
-			// A fence that is still running has guaranteed nothing yet, so it counts only up to the watermark. The
-			// limit is one clock tick later, because a flight from the watermark's own tick may predate the fence.
+			// With per-key tracking, a reader may join only a flight that began after the last fence. A fence that is
+			// still running has guaranteed nothing yet, so it counts only up to the watermark. The limit is one clock
+			// tick later, because a flight from the watermark's own tick may predate the fence.
 			fenced := min(from.LastFence(), watermark.Add(1))
 			byFetch = byFetch && old.began >= max(notBefore, fenced)
 		}
@@ -124,7 +125,7 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 			old.wanted = max(old.wanted, wanted)
 			return old, false
 		}
-		// End the old flight's token. Otherwise reads could go back in time:
+		// Keep the old flight from filling L1. Otherwise reads could go back in time:
 		//  1. The old flight reads v1. Another client writes v2, and the push is late.
 		//  2. The new flight reads v2, and its reader returns.
 		//  3. The old flight stores v1 in L1, and the same reader gets v1 next.
@@ -145,17 +146,18 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 	return f, true
 }
 
-// ShareLoad lets readers join a flight that loads without a lease, for example while Redis is down. The flight's own
-// token has ended by then. A reader may join if L1 would serve it the result: the load began within the reader's
-// staleness bound, and the load's token is still current.
+// ShareLoad lets readers join a flight that loads without a lease, for example while Redis is down. A reader may join
+// if L1 would serve it the result: the load began within the reader's staleness bound, and no invalidation of the key
+// has ended token since.
 func (t *Table[T]) ShareLoad(f *Flight[T], token localcache.Token, began localcache.Instant) {
 	s := t.lock(f.Key)
 	defer s.Unlock()
 	f.loadToken, f.loadBegan = token, began
 }
 
-// Renew gives a flight a new token before the flight asks the same primary again. Readers can then join the flight
-// again, and its result can fill L1. Renew reports false, and does nothing, if a later flight of the key has begun.
+// Renew gives a flight a new permission to fill L1 (Token) before the flight asks the same primary again. Readers can
+// then join the flight again, and its result can fill L1. Renew reports false, and does nothing, if a later flight of
+// the key has begun.
 func (t *Table[T]) Renew(f *Flight[T], primary *servers.Server) bool {
 	s := t.lock(f.Key)
 	defer s.Unlock()
@@ -226,8 +228,9 @@ func (t *Table[T]) publish(f *Flight[T], asOf localcache.Instant, content string
 	return true
 }
 
-// reconcile reports whether an overtaken flight may skip its invalidation, because no later flight of the key can
-// return an older value than content. It may ask the latest flight to compare its reply with content: see Fetch.
+// reconcile reports whether a flight that has ended after a later flight of its key began (overtaken) may skip its
+// invalidation. It may if no later flight can return an older value than content. It may ask the latest flight to
+// compare its reply with content: see Fetch.
 //
 // Always invalidating would be correct, but could keep a busy key out of L1:
 //
