@@ -66,7 +66,7 @@ func (r *read) awaitSlot(
 	default:
 	}
 	if r.plan.shared && r.plan.priority == inflight.Background {
-		return flights, errDeclined // a user who joined these flights would wait at the lowest priority
+		return flights, errDeclined // give up, or a user who joins this background read would wait at its low priority
 	}
 	if r.plan.lease == toRefresh && r.plan.origin == nil {
 		return flights, errDeclined // the refresh would block a reader that already has its value

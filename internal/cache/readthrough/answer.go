@@ -91,7 +91,8 @@ func (r *read) retries(s *keyRead) bool {
 		return last.Value.Empty() || !r.mayPause(last)
 	}
 	if fs.outcome.err == errDeclined { //nolint:errorlint // a loader may wrap it
-		// Even the leader may have to retry: another batch can take over its queued flight, and then give up.
+		// Even the reader that started the flight may have to retry: another batch can take over its queued load, and
+		// then give up.
 		wanted := !send.Expired(r.ctx) && !r.origin().Spoiled()
 		return wanted && (!s.leads || r.plan.priority != inflight.Background)
 	}
@@ -119,13 +120,13 @@ func (r *read) leaders(flights []*flight) (spans []trace.SpanContext) {
 	return spans
 }
 
-// waiting is the state of the answer stage. Only the caller's goroutine uses it.
+// waiting is the state of a read while it waits for its fetches and loads. Only the caller's goroutine uses it.
 type waiting struct {
 	batch     []keyRead
 	restarts  int
-	budget    budget        // the timed actions that are still to come
+	budget    budget        // when the read turns to fail-safe or to a hedged load
 	checked   chan struct{} // closed when FailSafe.DropDeleted has returned; nil until it is started
-	proven    chan struct{} // equals checked while a last good value waits for that check; otherwise nil
+	proven    chan struct{} // equals checked while a last good value is withheld until that check ends; otherwise nil
 	loadsRest bool          // the read makes its own query for the remaining keys: see connection.go
 }
 
@@ -229,7 +230,7 @@ func (r *read) giveUp(ctx context.Context, s *keyRead) {
 		return
 	}
 	if r.waiting.budget.fallBack != 0 && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		r.fallBackOverdue() // the goroutine woke so late that it missed fail-safe's turn
+		r.fallBackOverdue() // the goroutine woke only after the deadline, so serve the last good value now
 	}
 	ended := r.withHedgeFailure(s, background.Cause(ctx))
 	if !r.plan.shared {

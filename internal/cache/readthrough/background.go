@@ -21,7 +21,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// No user waits for the answer of the reads in this file. Each read runs the same pipeline with its own plan.
+// The reads in this file are not a user's Get or GetMany: refreshes, refills, audits and the like. Each runs the same
+// pipeline with its own plan.
 
 // runOne reads one key without a look at L1, and returns how its flight ended.
 func (p *Pipeline) runOne(ctx context.Context, pl plan, key string) outcome {
@@ -30,9 +31,9 @@ func (p *Pipeline) runOne(ctx context.Context, pl plan, key string) outcome {
 	return s.flight.Data.outcome
 }
 
-// Refresh reloads the items that are still due in Redis, and whose election this node wins. For each key it returns how
-// long to pause before the next try. During that pause another node is refreshing the item, or the push of its result
-// is on its way. origin is nil if ctx belongs to a reader that waits for the refresh.
+// Refresh reloads the items that are close to their expiry in Redis, unless another node wins the right to do so: see
+// election. For each key it returns how long to pause before the next try, which is 0 if it has stored a new value.
+// origin is nil if ctx belongs to a reader that waits for the refresh.
 func (p *Pipeline) Refresh(ctx context.Context, origin reqctx.Origin, keys []string, caller Loader) (pauses []time.Duration) {
 	if p.Scope.Err() != nil || ctx.Err() != nil { // skip the queued refreshes, so that Close does not wait for them
 		return make([]time.Duration, len(keys))
@@ -57,8 +58,8 @@ func (p *Pipeline) Refresh(ctx context.Context, origin reqctx.Origin, keys []str
 	})
 }
 
-// Extend is Refresh for the cache of tag generations, which has no loader: it restarts the TTLs that are due. For a key
-// that it has not extended, it returns a pause of an hour.
+// Extend is Refresh for the cache of tag generations (the version of each tag), which has no loader. It restarts the
+// TTLs that are about to end. For a key that it has not extended, it normally returns a pause of an hour.
 func (p *Pipeline) Extend(ctx context.Context, _ reqctx.Origin, keys []string, _ Loader) (pauses []time.Duration) {
 	if p.Scope.Err() != nil {
 		return make([]time.Duration, len(keys))
@@ -179,7 +180,8 @@ func (p *Pipeline) Refill(ctx context.Context, from *servers.Server, items []ref
 		}
 	}
 	pl := plan{asksRedis: true, fillsL1: true, batch: true, refill: from}
-	// With per-key tracking, Redis has also stopped tracking the keys of the last good values. So renew these too.
+	// With per-key tracking, the disconnect has also ended the tracking of the last good values' keys. So save the
+	// fetched values for fail-safe too, whose keys Redis tracks again.
 	pl.remembers = p.FailSafe != nil && from.Capabilities().RegistersKeys
 	p.run(ctx, pl, trace.SpanContext{}, batch)
 	for _, s := range batch {

@@ -10,8 +10,8 @@ import (
 // A budget is the schedule of one read: when it turns to fail-safe, and when to a hedged load. An instant of 0 means
 // never.
 type budget struct {
-	// check is when the read stops waiting for a fence. It then asks Redis about missed deletions, so that fail-safe is
-	// ready to answer at fallBack.
+	// check is halfway to fallBack. The read then stops waiting for a fence, and asks Redis whether the items of its
+	// last good values were deleted. So fail-safe is ready to answer at fallBack.
 	check localcache.Instant
 
 	// fallBack is when fail-safe answers although the flights still run.
@@ -36,7 +36,7 @@ type terms struct {
 	softTimeout     time.Duration      // 0 if none applies
 	fallsBack       bool               // fail-safe may answer
 	mayLoadAgain    bool               // the read has a loader, and could use a hedged load
-	noOwnDeadline   bool               // a reader waits, without a deadline or with only an outer loader's
+	noOwnDeadline   bool               // a reader waits that has no deadline, or only that of the loader it runs in
 }
 
 // deadlineMargin is how long before the caller's deadline fail-safe answers. The margin is a tenth of the read's time

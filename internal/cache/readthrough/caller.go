@@ -86,7 +86,8 @@ func (c *caller) untilLeft(ctx context.Context) context.Context {
 }
 
 // spawn continues the read on a new goroutine. It reports false if the cache is closed, unless the read already has a
-// goroutine, whose work Close lets finish. A load that stores nothing is cancelled when the caller returns.
+// goroutine, whose work Close lets finish. If the read stores nothing in Redis, as with NoStore, the goroutine is
+// cancelled when the caller returns.
 func (r *read) spawn(do func(context.Context)) (started bool) {
 	c, request := &r.caller, r.borrow()
 	run := func(ctx context.Context) {

@@ -31,11 +31,11 @@ type flightState struct {
 	span       trace.SpanContext // the trace span of the reader that started the flight
 	loaderless bool              // the reader that started the flight has no loader
 	first      *status           // for a hedged load: the status of the delayed flight; otherwise nil
-	stealable  bool              // the load may be queued behind other loader calls: see steal
+	stealable  bool              // another read may take the load over from this batch's queue: see steal
 
 	// Only the goroutine that currently drives the flight uses these fields.
 	from          *servers.Server
-	beganAt       uint64        // Pipeline.clock when the flight took its token
+	beganAt       uint64        // Pipeline.clock at the start; only later loads may answer the flight
 	maxTTL        time.Duration // how long L1 may cache the result: see maxLocalTTL
 	replaces      bool          // L1 holds an older entry, which must be replaced or evicted: see dropReplaced
 	reply         l2.Reply      // what Redis held at the last fetch
@@ -44,7 +44,7 @@ type flightState struct {
 	knownMiss     bool          // the fetch was skipped, as the key was just found missing: see leaseKnownMisses
 	entry         expiry.Entry  // the expiry settings of the fetched value: see decode
 	bytes         int64         // the heap memory that the value references: see examine
-	clipped       int64         // bytes of slice capacity that readonly.Clip has hidden from examine
+	clipped       int64         // bytes of spare slice capacity that readonly.Clip has cut off; examine adds them
 	previous      erased.Value  // the value that a refresh replaces
 
 	waited  bool   // the flight has waited for another load or a lease: see await
@@ -59,7 +59,7 @@ type flightState struct {
 
 	registeredAbsent atomic.Bool // Redis may still track the key although it is missing: see register.go
 
-	lastGood      atomic.Uint64 // the result of FailSafe.Token, until the flight is removed
+	lastGood      atomic.Uint64 // the permission to save a last good value: see FailSafe.Token
 	inputDeadline atomic.Int64  // when a value derived from the result expires; 0 if L1 must not cache it
 
 	outcome outcome // valid once the flight has ended
@@ -177,8 +177,8 @@ func (r *read) coalesce(s *keyRead) {
 		from = cmp.Or(r.plan.refill, r.owner(s.Key))
 		f := &flight{Name: name, Confirmed: from.Shard.AsOf() >= r.plan.NotBefore}
 		if r.plan.refill != nil {
-			// The refill must not overwrite a newer value. So a push ends this token, as does any reader's own fetch of
-			// the key.
+			// The refill must not overwrite a newer value. So it loses its permission to fill L1 (Token) at the key's
+			// next invalidation, and when a reader fetches the key itself.
 			var kept bool
 			if f.Token, kept = r.View.Reread(s.Hash, from.Shard); !kept {
 				s.answered = true

@@ -22,7 +22,7 @@ type Counts struct {
 	Stuck     atomic.Int64
 
 	LocalUnstored atomic.Uint64 // hits on a loaded value that only L1 holds
-	LookedBefore  atomic.Uint64 // misses of Cached, which the caller's read counts again
+	LookedBefore  atomic.Uint64 // misses of Pipeline.Cached; the read that follows counts each again
 	Changes       atomic.Uint64 // invalidations of any cause
 }
 

@@ -17,11 +17,12 @@ type DueItem struct {
 
 // A Refresher schedules refreshes. load is the reader's own loader, or nil.
 type Refresher interface {
-	// Claim reports whether the item needs a refresh. If so, the caller must pass it to Schedule or Run.
+	// Claim reserves the refresh of an item, so that concurrent readers start only one. If it reports true, the caller
+	// must pass the item to Schedule or Run.
 	Claim(DueItem) bool
 
 	// Schedule refreshes items in the background. If the loader needs a context value that ends with the request, such
-	// as a transaction, Schedule only releases the items' claims.
+	// as a transaction, Schedule refreshes nothing, and only undoes Claim.
 	Schedule(request *reqctx.Request, items []DueItem, load Loader)
 
 	// Run refreshes items inside the reader's call.
@@ -102,12 +103,14 @@ func (p *Pipeline) refreshInCall(ctx context.Context, due []DueItem, caller Load
 	}
 }
 
-// refreshFetched starts a background refresh if a fetched value is already due.
+// refreshFetched starts a background refresh if a fetched value is already close to its expiry. Background reads start
+// none, except in the cache of tag generations.
 func (r *read) refreshFetched(f *flight) {
 	fs := &f.Data
 	hasReader := r.plan.foreground && r.plan.origin == nil
-	// A refill has no reader, but must extend tag generations too. With per-key tracking, Redis remembers each node
-	// that has fetched a key until the key is written. Without the extension, these records would pile up.
+	// The refill after a reconnect has no reader, but must extend the TTLs of tag generations too. With per-key
+	// tracking, Redis remembers each node that has fetched a key until the key is written. Extending the TTL is such a
+	// write, and keeps these records from piling up.
 	wanted := hasReader || r.Extends
 	if !wanted || !r.due(fs.key, &fs.reply) || !r.refreshes(r.plan.caller) {
 		return

@@ -31,7 +31,7 @@ const leaseMargin = 50 * time.Millisecond
 // write ends it.
 type election struct {
 	right l2.Lease
-	keep  bool // the load failed, so the election key stays until its TTL ends, which delays the next try
+	keep  bool // the load failed, so the key in right stays until its TTL ends, and no node retries before
 
 	key      string
 	old      l2.Reply
@@ -41,8 +41,8 @@ type election struct {
 	lease    string             // empty unless the timer has replaced the value
 }
 
-// confirmDue fetches the keys again after this node has won their elections. Without that, an item could be refreshed
-// twice:
+// confirmDue fetches the keys again after this node has won the right to refresh them. Without that, an item could be
+// refreshed twice:
 //
 //  1. This node finds the value due.
 //  2. Another node finishes its refresh, and deletes the election key.
@@ -55,8 +55,8 @@ func (r *read) confirmDue(ctx context.Context, elected []*attempt) (due []*attem
 	}
 	r.ask(ctx, flightsOf(elected), len(elected) == 1)
 	lagging := make([]bool, len(elected))
-	// Check the tombstones after the fetch. A writer sets the tombstone before the value, so the tombstone of any
-	// fetched value is then visible.
+	// Look for SourceLag's tombstones, which mark a recent write, after the fetch. A writer sets the tombstone before
+	// the value, so the tombstone of any fetched value is then visible.
 	if r.SourceLag > 0 {
 		keys, _ := r.addresses(flightsOf(elected))
 		lagging = r.Node.Remote.Tombstones.WithinLag(ctx, keys, r.LeaseTTL())

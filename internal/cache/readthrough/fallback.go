@@ -43,7 +43,7 @@ type LastGood struct {
 	Doubtful bool
 
 	// With per-key tracking, a node is not told of every deletion. So a last good value may need a proof from Redis
-	// that its item was not deleted. Other modes leave these fields zero.
+	// that its item was not deleted. In other modes, ProvenUntil proves nothing and NeedsProof is false.
 	ProvenUntil localcache.Instant // the item was not deleted before this instant
 	NeedsProof  bool               // a later deletion may have gone unnoticed, even without a disconnect
 }
@@ -69,8 +69,8 @@ type Observation struct {
 var errSlowLoad = errors.New("nearcache: Redis or the load took longer than FailSafe.SoftTimeout or the deadline of the read, and goes on")
 
 // mayPause reports whether FailSafe.RetryAfter may skip this read's loader after a failed load. A read that accepts no
-// last good value then gets that failure. So such a read loads anyway if another reader's deadline may have caused the
-// failure.
+// last good value, such as a Fresh read, would then return that old failure. So such a read calls the loader if the
+// failure may have been only another reader's deadline.
 func (r *read) mayPause(last LastGood) bool { return r.plan.fallsBack || !last.Doubtful }
 
 // staysForLoad lifts FailSafe.SoftTimeout for a reader whose load would be cancelled when the reader returns, and
@@ -100,8 +100,8 @@ func (r *read) fallbackReason(s *keyRead) error {
 	return o.err
 }
 
-// checkDeletions asks Redis in the background whether the items that fail-safe may answer were deleted. It does so once
-// for each round of waiting.
+// checkDeletions asks Redis in the background whether the items that fail-safe may answer were deleted. Further calls
+// do nothing, unless the read has started over.
 func (r *read) checkDeletions() {
 	if r.waiting.checked != nil {
 		return

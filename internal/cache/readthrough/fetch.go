@@ -56,7 +56,7 @@ func (r *read) leaseWithoutFetch(f *flight) {
 func (r *read) mayPredictMiss(f *flight) bool {
 	fs := &f.Data
 	if fs.from.Capabilities().RegistersKeys {
-		return false // per-key tracking would not track the key, and the guess needs every push
+		return false // per-key tracking would not track the key, and the guess needs every invalidation
 	}
 	if r.plan.noMarkers { // without a lease, no command would reveal a wrong guess
 		return false
@@ -91,9 +91,9 @@ func (r *read) refetch(ctx context.Context, f *flight) {
 	r.ask(r.registering(ctx, flights, true), flights, true)
 }
 
-// renew replaces a token that has ended while the flight waited, so that the next reply can fill L1. The flight then
-// counts as begun now, which makes the results of earlier loads too old for it. So it keeps its old token while a load
-// of this process, or that load's result in L1, may still answer it.
+// renew gives a flight a new permission to fill L1 (Token), if an invalidation has ended the old one during a wait. The
+// flight then counts as begun now, which makes the results of earlier loads too old for it. So renew does nothing while
+// a load of this process, or that load's result in L1, may still answer the flight.
 func (r *read) renew(f *flight) {
 	fs := &f.Data
 	if !r.plan.shared || r.Node.NoRedis || f.Token.Current() || !f.Token.Of(fs.from.Shard) || r.loads.Running(f.Key) != nil {
@@ -178,7 +178,7 @@ func holdsResult(f *flight) bool {
 }
 
 // askTTLs adds the keys' TTLs to the replies. A write between the value and its TTL does no harm, because the write's
-// push keeps the pair out of L1.
+// invalidation keeps the pair out of L1.
 func (r *read) askTTLs(ctx context.Context, flights []*flight) {
 	if len(flights) == 0 {
 		return
@@ -306,7 +306,7 @@ func (r *read) decode(ctx context.Context, fs *flightState) (value erased.Value,
 		return erased.Value{}, false, err
 	}
 	fs.clipped = readonly.Clip(value)
-	replacesExpired := r.plan.loads() && r.plan.lease != toRefresh // a refresh loads only what is due
+	replacesExpired := r.plan.loads() && r.plan.lease != toRefresh // a refresh leaves expired values to readers
 	if r.plan.fillsL1 || replacesExpired {
 		fs.entry, expired = r.Expiry.OfFetched(fs.key, value)
 	}

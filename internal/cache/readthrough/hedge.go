@@ -27,7 +27,7 @@ var errHedged = errors.New("a reader could not wait for Redis, for a silent node
 func (p *Pipeline) hedgeDelay() time.Duration { return p.Node.RemoteTimeout / 10 }
 
 // considerHedge starts hedged loads for the unanswered keys whose flights are delayed. If a key's result is already
-// loaded and only its store is slow, the reader takes that result instead.
+// loaded and only writing it to Redis is slow, the reader takes that result instead.
 func (r *read) considerHedge(now localcache.Instant) {
 	var delayed []*keyRead
 	pastHalf := r.plan.budget.pastHalf(now)
@@ -103,8 +103,8 @@ func (r *read) startHedge(delayed []*keyRead) {
 	r.hedgeRead.enqueue(flights)
 }
 
-// claimKey returns the key under which a load claims an item in this process. Hedged loads use a separate key, so that
-// they wait for each other, but not for the delayed load.
+// claimKey returns the key under which a load registers in this process, so that only one load of the item runs. Hedged
+// loads use a separate key, so that they wait for each other, but not for the delayed load.
 func (r *read) claimKey(f *flight) localcache.Key {
 	if r.plan.hedged {
 		return f.Key.Twin()
@@ -145,8 +145,8 @@ func (r *read) withHedgeFailure(s *keyRead, ended error) error {
 //  3. That reader reads again, joins the original flight, and gets v1.
 //
 // If the original flight only waits for a lease, L1 caches the hedged result, which then answers that flight too.
-// Otherwise keepHedged ends the key's tokens, so that nobody joins the original flight and it cannot fill L1. Neither
-// is needed if the two results are known to be equal.
+// Otherwise keepHedged invalidates the key locally, so that nobody joins the original flight and it cannot fill L1.
+// Neither is needed if the two results are known to be equal.
 func (r *read) keepHedged(a *attempt, began localcache.Instant) {
 	kept := false
 	if first := a.Data.first; first != nil && a.result.ok {

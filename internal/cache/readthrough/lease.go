@@ -34,12 +34,12 @@ type attempt struct {
 	*flight
 	outcome
 
-	claim     *claim    // the right to load in this process
-	firstLoad *claim    // for a hedged load without Redis: the load that was running when it began
+	claim     *claim    // the right to load the key in this process; nil if the load is not shared
+	firstLoad *claim    // for a hedged load without Redis: the delayed load that was running when it began
 	marker    string    // the lease in the Redis key, until it is replaced or handed to a writer
 	election  *election // the right to refresh the item; nil for other loads
 
-	refusal  error            // why Redis gave no lease
+	refusal  error            // why the load has no lease, such as an outage or another node's lease
 	unstored localcache.Token // the permission to cache the result in L1 if the load has no lease
 
 	result storable // set by encode
@@ -105,7 +105,7 @@ func (r *read) claim(ctx context.Context, flights []*flight) (attempts []*attemp
 // skipLoad ends a flight that must not call the loader, and reports whether it did. The reasons are:
 //
 //   - The flight has no reader left, and its result would not be stored.
-//   - The key's last load failed within FailSafe.RetryAfter.
+//   - The key's last load failed within FailSafe.RetryAfter, and the key has a last good value.
 //   - The context has ended.
 //   - Another load has just produced a result that is recent enough for all the flight's readers.
 func (r *read) skipLoad(ctx context.Context, f *flight) bool {
@@ -175,7 +175,7 @@ func (r *read) lease(ctx context.Context, attempts []*attempt) (leased []*attemp
 
 // afterRace handles the result of an attempt to set a lease. It reports whether the attempt goes on to the loader.
 func (r *read) afterRace(ctx context.Context, a *attempt, callsLoader bool) (loads bool) {
-	if a.Data.predictedMiss && !a.leased() { // the key was not missing after all, and reply is what it holds
+	if a.Data.predictedMiss && !a.leased() { // no lease after a guessed miss: handle reply like that of a fetch
 		a.Data.predictedMiss = false
 		r.loads.Release(a.claim)
 		r.resolve(ctx, []*flight{a.flight}, true)
@@ -267,20 +267,20 @@ func (r *read) takeLeases(ctx context.Context, attempts []*attempt, keys int) {
 			}
 			a.marker = l.Marker
 			if unregistered != nil {
-				r.Node.Remote.QueueDelete(l.Key) // writers cannot find an unregistered key, so it must not get a value
+				r.Node.Remote.QueueDelete(l.Key) // writers could not find the key to delete it, so end the lease
 			}
 		}
 	}
 }
 
-// registeredTTL is the TTL with which a key is added to the Registry before its load, when the item's own TTL is still
-// unknown.
+// registeredTTL is the TTL with which a key is added to the Registry of tagged items before its load, when the item's
+// own TTL is still unknown.
 func (r *read) registeredTTL() time.Duration {
 	return max(r.Expiry.MaxRemote(expiry.Entry{}, 0), r.Expiry.NegativeTTL)
 }
 
-// register adds keys to the Registry in the background. The returned function waits for the result. The load of an
-// update registers nothing, because the writer registers the key itself.
+// register adds the keys of tagged items to the Registry in the background, so that writers can find them. The returned
+// function waits for the result. The load of an update registers nothing, because the writer registers the key itself.
 func (r *read) register(ctx context.Context, attempts []*attempt, ttl func(*attempt) time.Duration) (wait func() error) {
 	if r.Registry == nil || r.plan.lease == toUpdate || len(attempts) == 0 {
 		return func() error { return nil }
@@ -292,8 +292,8 @@ func (r *read) register(ctx context.Context, attempts []*attempt, ttl func(*atte
 	return func() error { return <-result }
 }
 
-// release gives up the leases and claims that the attempts still hold. It does so even if ctx has ended, because other
-// nodes would wait for a forgotten lease until its TTL ends.
+// release gives up the attempts' rights to load: their leases in Redis, and their claims in this process. It does so
+// even if ctx has ended, because other nodes would wait for a forgotten lease until its TTL ends.
 func (r *read) release(ctx context.Context, attempts []*attempt) {
 	r.releaseLeases(ctx, attempts)
 	for _, a := range attempts {

@@ -14,13 +14,13 @@ type leaseWait struct {
 	lease        []byte             // the last lease that the flight has waited for
 	since        localcache.Instant // when the flight began to wait for the first lease
 	unresponsive bool               // the node that holds this lease had sent no keepalive at the last check
-	pushes       int                // how many pushes have woken the flight during this lease
+	pushes       int                // how many invalidations have woken the flight during this lease
 }
 
 type leaseWaitState uint8
 
 const (
-	noLeaseMet    leaseWaitState = iota // the flight waits for any lease
+	noLeaseMet    leaseWaitState = iota // the flight has met no lease yet, and will wait for the first
 	atFirstLease                        // it waits for its first lease, and for a second lease within briefWait
 	atSecondLease                       // it waits for its second lease, and for no further lease
 	waitExhausted                       // it loads without waiting for any lease
@@ -58,8 +58,8 @@ func (w *leaseWait) begin(lease []byte, now localcache.Instant) {
 	}
 }
 
-// A lease causes two pushes, at its start and at its end. With per-key tracking, a full tracking table in Redis causes
-// many more:
+// A lease causes two invalidations (pushes), at its start and at its end. With per-key tracking, a full tracking table
+// in Redis causes many more:
 //
 //  1. A waiting flight fetches its key, which Redis adds to the table.
 //  2. Redis drops the key of another waiting flight from the table, and pushes that key.
@@ -71,7 +71,7 @@ const (
 	crowdedPause = 10 * time.Millisecond
 )
 
-// countPush counts a push that has woken the flight, and reports whether one lease cannot explain so many.
+// countPush counts an invalidation that has woken the flight, and reports whether one lease cannot explain so many.
 func (w *leaseWait) countPush() (tooMany bool) {
 	w.pushes++
 	return w.pushes > promptPushes

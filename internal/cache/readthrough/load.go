@@ -174,8 +174,8 @@ func leasedAt(attempts []*attempt) (first localcache.Instant) {
 	return first
 }
 
-// keepAlive writes this node's alive key, so that nodes which wait for its leases start no hedged loads. All loads of a
-// cache share one write per interval. keepAlive returns when the next write is due.
+// keepAlive writes this node's alive key, so that nodes which wait for its leases do not take it for dead, and load the
+// items themselves. All loads of a cache share one write per interval. keepAlive returns when the next write is due.
 func (r *read) keepAlive() localcache.Instant {
 	due, now := r.nextKeepAlive.Load(), localcache.Now()
 	if int64(now) >= due && r.nextKeepAlive.CompareAndSwap(due, int64(now.Add(l2.AliveInterval))) {

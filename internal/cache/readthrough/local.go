@@ -52,7 +52,7 @@ func (p *Pipeline) NeedsHooks(q Query, found *Record) bool {
 	return found.due(q.Began) || q.flags&observed != 0 || p.touch.Wants(&found.lastTouch)
 }
 
-// Served reports a hit to subscribers, samplers and the Compute that made the read. It may also queue a touch of the
+// Served reports a hit to subscribers, samplers and the Compute that made the read. It may also queue a TOUCH of the
 // key, so that Redis does not evict an item that only L1 serves.
 func (p *Pipeline) Served(ctx context.Context, l Lookup, q Query, caller Loader) {
 	if q.flags&(Subscribed|Watched) != 0 {
@@ -172,8 +172,8 @@ func (p *Pipeline) fenceAll(ctx context.Context, pl *plan, batch []keyRead) (fen
 	return fences
 }
 
-// fence waits for a fence of the server. If fail-safe may answer, the wait takes at most half of the time until then.
-// The other half is for Redis and for fail-safe's check.
+// fence waits for a fence of the server. If a last good value may answer the read at some time, the wait takes at most
+// half of the time until then. The other half is for the fetch, and for checking that the item was not deleted.
 func (pl *plan) fence(ctx context.Context, s *servers.Server) error {
 	if pl.budget.check != 0 {
 		var cancel context.CancelFunc
@@ -233,7 +233,8 @@ func (p *Pipeline) ignoreMissing(pl *plan, s *keyRead, owner *servers.Server) {
 		return
 	}
 	if s.Found.Unstored {
-		// No push evicts this record. If it stayed, this read could return a value and a later read ErrNotFound.
+		// No invalidation evicts this record. If it stayed, this read could return a value, and a later read
+		// ErrNotFound.
 		p.View.Discard(s.Hash)
 	}
 	s.Found, s.Result = nil, localcache.Miss

@@ -56,7 +56,7 @@ func (p *Pipeline) GetMany(ctx context.Context, keys []string, o Options, yield 
 	return report
 }
 
-// Warm reads several items, and returns once L1 holds them.
+// Warm reads several items, and returns once it has stored them in L1, as far as L1 accepts them.
 func (p *Pipeline) Warm(ctx context.Context, keys []string) []Failure {
 	return p.GetMany(ctx, keys, Options{Flags: Warming}, func(string, *Record, erased.Value) {}).Failures
 }

@@ -11,7 +11,7 @@ type step uint8
 
 const (
 	answer           step = iota // the reply ends the flight
-	fetchAgain                   // the leader's deadline ended the fetch, which must not fail other readers
+	fetchAgain                   // the deadline of the reader that sent the fetch ended it; others still wait
 	waitForLease                 // wait for the lease in the key to end, and then fetch again
 	takeLease                    // try to set a lease
 	loadWithLease                // load, and store the result in Redis
@@ -42,7 +42,7 @@ type facts struct {
 	usable    bool // the fetched value decodes, has not expired, and is not due for this refresh
 	cutOff    bool // the context of the fetch or of the lease has ended
 	closed    bool // that context ended because the cache was closed
-	mustWait  bool // the marker belongs to a running write, or an update cannot take the lease over
+	mustWait  bool // a running write holds the key, or an update cannot take the lease over
 	mayWait   bool // the flight has not used up its waits for leases: see leaseWait
 	race      race
 	ridesWith bool // the key joins its batch's loader call even without a lease: see ridesAlong
@@ -61,7 +61,7 @@ func next(f facts) step {
 	case refused:
 		return afterRefusal(f)
 	}
-	loadsMissing := f.loads && f.lease != toRefresh // a refresh loads only what is due
+	loadsMissing := f.loads && f.lease != toRefresh // a refresh leaves a missing key to readers
 	switch f.reply {
 	case l2.Held:
 		if f.usable {

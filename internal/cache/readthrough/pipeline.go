@@ -131,7 +131,8 @@ type Registry interface {
 	Findable(key string) bool
 }
 
-// A Sampler sees every hit, and must return quickly.
+// A Sampler sees the hits of users' reads, except those on records that Redis does not hold or track (Record.Unstored).
+// It must return quickly.
 type Sampler interface {
 	Sample(ctx context.Context, hit Hit)
 }
@@ -155,7 +156,8 @@ type Pipeline struct {
 	flights inflight.Table[flightState]
 	loads   inflight.Loads[sharedResult]
 	// clock is a logical clock that orders flights and loads. A flight reads it when it begins, and a load advances it
-	// before it calls the loader. A load's result may answer the flights that read a lower value.
+	// before it calls the loader. A load's result may answer the flights that read a lower value, because they began
+	// before the load and so miss no write.
 	clock         atomic.Uint64
 	readerCounts  inflight.ReaderCounts
 	nextKeepAlive atomic.Int64 // when the next keepalive is due: see keepAlive

@@ -17,8 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Flags come from the options of a read and from the Switches of its cache. Only Query, Served and the plans interpret
-// them.
+// Flags come from the options of one read, and from the settings that apply to all reads of its cache (Switches).
 type Flags uint32
 
 // The first three flags have the values of the root package's Bypass constants, so add new ones after them.
@@ -32,7 +31,7 @@ const (
 	Warming    // a batch returns only once L1 holds its items, including the loaded items
 	AnyType    // a batch reports a key of another Redis type as missing, which saves a round trip
 	KnownMiss  // Redis held none of the keys a moment ago, so a load needs no fetch before its lease
-	Expected   // each key exists or is created next, so per-key tracking skips its check for missing keys
+	Expected   // each key exists or will soon, so per-key tracking may track it even while missing
 	nested     // a loader or a Compute makes the read
 	Recorded   // the read is an input of a derived value
 	Untracked  // Redis sends no invalidations for the cache
@@ -248,7 +247,7 @@ func (p *Pipeline) budgetOf(ctx context.Context, pl *plan) budget {
 		t.deadline = localcache.At(deadline)
 	}
 	t.noOwnDeadline = pl.priority != inflight.Background && (t.deadline == 0 || pl.call != nil)
-	if pl.shared { // an unshared load ends with its reader, so an early answer would cancel it
+	if pl.shared { // an unshared load ends with its reader, so an answer at SoftTimeout would cancel it
 		t.softTimeout = p.SoftTimeout
 	}
 	return budgetOf(t)
@@ -286,7 +285,8 @@ func (pl *plan) waits() bool {
 
 // maxLocalTTL returns how long L1 may cache a value from a server. The limit is lower if no invalidations arrive.
 //
-// Call it after taking the flight's token. In the other order:
+// Call it after taking the flight's token, which permits it to fill L1 until the server's epoch changes. In the other
+// order:
 //
 //  1. The flight sees that the server sends invalidations, and gets no limit.
 //  2. The server becomes degraded, or the prefix untracked. A new epoch then ends all tokens.

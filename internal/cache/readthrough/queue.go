@@ -16,7 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-// MaxBatch is how many keys one call of LoadMany gets, because databases limit the length of a key list.
+// MaxBatch is the most keys that one call of LoadMany gets, because databases limit the length of a key list.
 const MaxBatch = 500
 
 // A queue holds the flights of one read that wait for a loader call. A limited number of workers make these calls. A
@@ -234,15 +234,15 @@ func (r *read) dependOn(f *flight, running *claim) trace.SpanContext {
 	return running.Span
 }
 
-// awaitLease waits until the key's lease may have ended: by a push, by its TTL, or by the end of the load in this
-// process. It must not miss the push:
+// awaitLease waits until the key's lease may have ended: by an invalidation (a push), by its TTL, or by the end of the
+// load in this process. It must not miss the push:
 //
 //  1. The flight's fetch finds a lease.
 //  2. The lease's holder stores its value, and the push arrives.
 //  3. The flight subscribes to the key's pushes, and sleeps until the lease's TTL ends.
 //
-// So awaitLease subscribes first. It then checks that the flight's token is still current, or else fetches the key
-// again. It reports false if that fetch found no lease to wait for.
+// So awaitLease subscribes first. It then checks that no push has come since the fetch (the flight's token is current),
+// or else fetches the key again. It reports false if that fetch found no lease to wait for.
 func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 	pushed, release := r.waiters.Add(f.Key)
 	defer release()
@@ -282,8 +282,8 @@ func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 			if tooMany && f.Data.from.Capabilities().RegistersKeys {
 				_ = background.Pause(ctx, crowdedPause) // the next fetch reports the end of ctx
 			}
-			// This process's load is storing its result, which has probably caused the push. Wait for that result,
-			// which saves a fetch.
+			// This process's load is storing its result, which has probably caused the invalidation. Wait for that
+			// result, which saves a fetch.
 			if running != nil && running.Result.status.get().state == storing {
 				_ = background.Wait(ctx, done) // the next fetch reports the end of ctx
 			}

@@ -166,7 +166,7 @@ func (r *read) runStages(batch []keyRead) {
 	}
 }
 
-// firstFailure returns the first error of a key that L1 did not answer.
+// firstFailure returns the first error of a key that L1 did not answer. A not-found result is no error here.
 func firstFailure(batch []keyRead) error {
 	for i := range batch {
 		if err := errs.Failure(batch[i].answer.Err); err != nil && batch[i].flight != nil {

@@ -10,8 +10,8 @@ import (
 )
 
 // joinReaders counts the caller as a reader of its unanswered keys, so that their loads are not cancelled as unwanted.
-// Call it before waiting for a flight or starting a load. The first call must be on the caller's goroutine, and later
-// calls do nothing.
+// Background reads are not counted. Call it before waiting for a flight or starting a load. The first call must be on
+// the caller's goroutine, and later calls do nothing.
 func (r *read) joinReaders() {
 	c := &r.caller
 	if c.batch == nil || !r.plan.waits() || r.plan.priority == inflight.Background {

@@ -18,8 +18,9 @@ import (
 func (p *Pipeline) addInput(set *deps.Set, key string, notBefore localcache.Instant) (full string) {
 	full = p.Keys.Full(key)
 	set.Add(p.Node.Servers, full)
-	// Check the flags after Add. Code that sets such a flag then invalidates the derived values of the recorded inputs.
-	// In the other order, it could do both between the check and Add, and miss this input.
+	// Check for a bypass or a closed cache after Add. The code that sets such a flag afterwards invalidates the derived
+	// values of all recorded inputs. In the other order, that could happen between the check and Add, and this derived
+	// value would stay cached.
 	if notBefore == localcache.Never || p.Flags()&skipsL1 != 0 {
 		set.Refuse(full, deps.Bypassed)
 	}
@@ -87,7 +88,8 @@ func (p *Pipeline) recordMiss(set *deps.Set, full string, s *keyRead) {
 		}
 	case deadline != 0:
 		set.Confirm(full, fs.from.Shard.Epoch(), deadline)
-	// This case must precede the next, which reads the reply. A batch may still be writing the TTL into this reply.
+	// This case must precede the next, which reads reply. That would be a data race here, because a batch may still be
+	// writing the TTL into reply.
 	case fs.outcome.err == nil || fs.outcome.absent:
 		set.Refuse(full, notStored)
 	case reply != nil && reply.State == l2.Missing && s.flight.Token.Of(reply.Shard) && fs.maxTTL > 0 && p.owner(s.Key).Pushes():

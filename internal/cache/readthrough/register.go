@@ -17,8 +17,9 @@ import (
 // keys. No push reports the creation of an unregistered key, so L1 caches its not-found result only within the
 // staleness bound.
 
-// registering returns the context for a fetch, which says which keys to register with per-key tracking. needsPush means
-// that the flights may wait for a lease, and so need the push of its end.
+// registering returns the context for a fetch. With per-key tracking, that context says whether Redis should track all
+// the keys, or only those that exist. needsPush means that the flights may wait for a lease, and so need the
+// invalidation at its end.
 func (r *read) registering(ctx context.Context, flights []*flight, needsPush bool) context.Context {
 	leases := r.plan.lease == toFill && r.plan.loads() && !r.plan.noMarkers
 	switch {
@@ -57,9 +58,9 @@ func (p *Pipeline) endRegistration(f *flight) {
 	}
 }
 
-// Outdated reports whether the record is an unregistered not-found result that a read must not use. notBefore is the
-// later of the read's bound and the server's last fence. Redis sends no invalidation for an unregistered key, so the
-// watermark says nothing about this record.
+// Outdated reports whether the record is a not-found result for a key that Redis does not track, and was fetched before
+// notBefore. Redis sends no invalidation when such a key is created, so the watermark says nothing about the record.
+// notBefore is the later of the read's staleness limit and the server's last fence.
 func (r *Record) Outdated(notBefore localcache.Instant) bool {
 	return r.Missing && r.Unstored && r.at < notBefore
 }

@@ -18,7 +18,8 @@ import (
 // So returned keys wait for each other, and then go to the loader together, with or without a lease. Without this rule,
 // TestGetManyOfAbsentKeysFormsNoConvoy fails with 156 and 254 loader calls.
 
-// minRegroup is the lowest limit on how long a batch's keys wait for its other keys, before they call LoadMany.
+// minRegroup is how long a batch's keys may always wait for its other keys, so that all share one call of LoadMany. A
+// slow read may wait longer: see regroup.
 const minRegroup = 25 * time.Millisecond
 
 // parked counts the flights of a read that wait for other loads.
@@ -54,9 +55,9 @@ func (p *parked) emptied() <-chan struct{} {
 	return p.empty
 }
 
-// regroup delays a call of LoadMany until the batch's parked keys can join it. The delay is at most half of the read's
-// time so far, or minRegroup if that is more. An unlimited wait could deadlock, because a parked key may wait for a
-// loader that needs a queued key.
+// regroup delays a call of LoadMany until the batch's keys that wait for other loads (parked keys) can join it. The
+// delay is at most half of the read's time so far, or minRegroup if that is more. An unlimited wait could deadlock,
+// because a parked key may wait for a loader that needs a queued key.
 func (r *read) regroup(ctx context.Context) {
 	q := &r.queue
 	if !q.parked.returned.Load() {

@@ -42,7 +42,7 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 		a.Data.status.set(progress{state: storing, marker: a.marker, result: early, validAt: validAt})
 	}
 	r.registerLonger(ctx, attempts)
-	lasting := context.WithoutCancel(ctx) // a cancelled store would leave a lease for other nodes to wait for
+	lasting := context.WithoutCancel(ctx) // cancelling the write would leave a lease that other nodes wait for
 	var leased, unmarked []*attempt
 	var replacements []l2.Replacement
 	for _, a := range attempts {
@@ -221,8 +221,8 @@ func (r *read) replaceLeases(ctx context.Context, attempts []*attempt, replaceme
 // maxPushDelay is the longest that a load's readers wait for the invalidation that storing its result causes.
 const maxPushDelay = time.Millisecond
 
-// awaitOwnPush waits for the push that this node's own store causes, which Redis sends together with the reply. That
-// saves a fetch. Without the wait:
+// awaitOwnPush waits briefly for the invalidation (push) that storing a loaded value causes, which Redis sends together
+// with the reply. That saves a fetch. Without the wait:
 //
 //  1. The load stores its value, and its reader returns.
 //  2. The next read fetches the value.
@@ -357,8 +357,8 @@ func (r *read) dropUnreplaced(f *flight) {
 	}
 }
 
-// fill stores a result in L1, unless the key has changed since the flight's token was taken. If it stores nothing, it
-// records the reason for Explain.
+// fill stores a result in L1 if it may: for example, the key must not have been invalidated since the flight began. If
+// it stores nothing, it records the reason for Explain.
 func (r *read) fill(f *flight, o outcome, entry expiry.Entry, reply *l2.Reply) {
 	record := Record{Absent: o.absent, Missing: reply.State == l2.Missing, lastTouch: r.touch.Round()}
 	ttl := r.Expiry.LocalAbsent()

@@ -15,11 +15,11 @@ import (
 
 // With Config.NoMarkers, no load takes a lease: see unstored.go. A load stores its value if the key is still empty.
 //
-// Deleting an empty key causes no push, so a node cannot know that another node's write has outdated its load. But it
-// knows its own writes, and its readers' staleness bounds. Two rules use that.
+// Deleting an empty key causes no invalidation, so a node cannot know that another node's write has outdated its load.
+// But it knows its own writes, and its readers' staleness bounds. Two rules use that.
 //
-// First, a write of this node prevents the store. If the store is already on its way, it is undone, and fetches wait
-// until then. Otherwise a node would not read its own write:
+// First, a write of this node keeps the load from storing its value. A value that is already on its way is deleted
+// again, and fetches wait until then. Otherwise a node would not read its own write:
 //
 //  1. The loader reads v1.
 //  2. This node commits v2, and deletes the key, which is still empty.
@@ -156,7 +156,8 @@ func markOverwritten(load *claim) {
 	}
 }
 
-// awaitUndoneStores delays a fetch while an outdated store of the key is being undone. Without the wait:
+// awaitUndoneStores delays a fetch while a load of this node is storing an outdated value, which the load will delete
+// again. That happens only under Config.NoMarkers. Without the wait:
 //
 //  1. A load sends the store of v1.
 //  2. This node commits v2 and deletes the key. The deletion reaches Redis before the store.
@@ -179,8 +180,8 @@ func (r *read) awaitUndoneStores(ctx context.Context, flights []*flight) error {
 	return nil
 }
 
-// supersedes returns the value that a flight must replace instead of fetching, or nil. It applies under
-// Config.NoMarkers, after the flight has waited for another load of this node:
+// supersedes returns the possibly outdated value in Redis that a flight must load again and replace, or nil. It applies
+// under Config.NoMarkers, after the flight has waited for another load of this node:
 //
 //  1. The other load reads v1.
 //  2. Another node commits v2 and deletes the empty key, which causes no push.

@@ -35,7 +35,8 @@ func (r *read) refuseWhileSuspended(attempts []*attempt) {
 	}
 }
 
-// beginUnstored prepares the loads that have no lease. It ends the key's tokens, because no push would end them:
+// beginUnstored prepares the loads that have no lease. It invalidates each key locally, which ends the flight's token
+// (its permission to fill L1 and to be joined). Redis might send no invalidation (push) that ends the token:
 //
 //  1. A flight loads v1, while its key is empty in Redis.
 //  2. Another node commits v2 and deletes the empty key, which causes no push.
@@ -60,8 +61,9 @@ func (r *read) beginUnstored(attempts []*attempt, began localcache.Instant) {
 	}
 }
 
-// keepUnstored caches a loaded result in L1 although Redis has not stored it, and reports whether L1 took it. No push
-// may ever evict the entry. So it expires after at most MaxStaleness, even on a client without a staleness bound.
+// keepUnstored caches a loaded result in L1 although Redis has not stored it, and reports whether L1 took it. Redis may
+// never send an invalidation for the entry. So it expires after at most MaxStaleness, even on a client without a
+// staleness bound.
 func (r *read) keepUnstored(a *attempt, entry expiry.Entry, began localcache.Instant) (kept bool) {
 	ttl := min(r.Expiry.TTL, cmp.Or(entry.TTL, r.Expiry.TTL), r.Expiry.Local(entry))
 	if a.absent {

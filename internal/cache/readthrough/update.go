@@ -135,7 +135,7 @@ func (p *Pipeline) caughtUpAt(ctx context.Context, key string) localcache.Instan
 // awaitSource waits until caughtUp, when the loader should see the item's last write. It fails at once if the caller's
 // deadline comes first.
 func (p *Pipeline) awaitSource(ctx context.Context, caughtUp localcache.Instant) error {
-	caughtUp = caughtUp.Add(2 * time.Millisecond) // a margin, because Redis rounds the TTL that is checked next
+	caughtUp = caughtUp.Add(2 * time.Millisecond) // a margin, because Redis rounds the TTL of the write's tombstone
 	if deadline, ok := ctx.Deadline(); ok && localcache.At(deadline) < caughtUp {
 		return fmt.Errorf("nearcache: cache %q: update: the last write is uncommitted or within Config.SourceLag, so try again in %v: %w",
 			p.Keys.Cache, caughtUp.Sub(localcache.Now()).Round(time.Millisecond), context.DeadlineExceeded)
