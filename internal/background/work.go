@@ -20,8 +20,8 @@ type Work struct {
 	cancel  context.CancelCauseFunc
 }
 
-// Init must be called once, before any other method. It derives the work's context from within, which may be nil. ended
-// is the cause of that context's cancellation.
+// Init must be called once, before any other method. within may be nil. Otherwise, canceling the tasks of within
+// cancels these tasks too. ended is the cause with which Close cancels them.
 func (l *Work) Init(within *Work, ended error) {
 	parent := context.Background()
 	if within != nil {

@@ -17,7 +17,7 @@ type Verdict string
 const (
 	Unresolved Verdict = "" // L1 serves nothing, the key has just changed, or Redis or the fence did not answer
 	Same       Verdict = "same"
-	Different  Verdict = "different" // an invalidation was lost
+	Different  Verdict = "different" // an invalidation was lost, or a reader has modified the shared value
 )
 
 // announcementTime is how long a writer may take from its write in Redis to its announcement on a bus.

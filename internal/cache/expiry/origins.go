@@ -12,7 +12,7 @@ import (
 // Origins remembers the original TTL of stored values, because Redis reports only the remaining TTL. It keeps the most
 // recently used keys of a client, within a share of L1's memory.
 type Origins struct {
-	half    int // the most keys in each of the two maps
+	half    int // the most keys in recent, and in older
 	reserve func(bytes int64)
 
 	mu            sync.Mutex
@@ -65,7 +65,8 @@ func (o *Origins) Changed(k localcache.Key) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if known := cmp.Or(o.recent[k], o.older[k]); known.ttl > 0 && localcache.Now() > known.expires.Add(known.ttl/tolerance-known.ttl) {
-		o.put(k, origin{expires: known.expires}) // a zero origin would make lookups fall back to the older map
+		// Keep expires, because lookups skip an all-zero origin and would find the old TTL in older.
+		o.put(k, origin{expires: known.expires})
 	}
 }
 

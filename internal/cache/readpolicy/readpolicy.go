@@ -50,14 +50,15 @@ type Query struct {
 
 func (q *Query) acceptsOlder() bool { return !q.Bounded && q.NotBefore != localcache.Never }
 
-// WantsFence reports whether a fence of s can turn the result of a lookup into a hit.
+// WantsFence reports whether a fence of s can turn the result of a lookup into a hit, and is expected to be quick
+// enough to wait for.
 func (q *Query) WantsFence(s *servers.Server, result localcache.Result) bool {
 	if result != localcache.Stale || q.NotBefore == localcache.Never || q.Offline {
 		return false
 	}
 	bound := q.Began.Sub(q.NotBefore)
 	if q.Nested {
-		bound = Fresh // one fence serves all reads of the loader's call
+		bound = Fresh // a fence is worth as much as for Fresh, because it serves all reads of the loader's call
 	}
 	return s.FenceIsPrompt(bound)
 }
@@ -79,7 +80,8 @@ func (r *Reader[V]) Look(k localcache.Key, now, notBefore localcache.Instant) (f
 }
 
 // LookAgain continues after a lookup that was not a hit. It calls fence if L1 has the entry but the watermark is too
-// old. It applies OnDisconnect if the tracking connection is down. The server s must own the key, and not be degraded.
+// old, and a fence is worth the wait: see WantsFence. It applies OnDisconnect if the tracking connection is down. The
+// server s must own the key, and not be degraded.
 //
 // If the answer is older than q asks for, asOf is the time up to which it is known to be current. Otherwise asOf is 0.
 func (r *Reader[V]) LookAgain(s *servers.Server, k localcache.Key, q Query, found *V, result localcache.Result, fence func() error) (_ *V, _ localcache.Result, asOf localcache.Instant, err error) {
