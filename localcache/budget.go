@@ -2,8 +2,8 @@ package localcache
 
 import "math/bits"
 
-// A budget divides MaxBytes. The stripes and the recent invalidations take a fixed part. The rest, capacity, is for
-// entries and for the tables that grow with them.
+// A budget divides MaxBytes. The invalidation counters (Cache.stripes) and the record of recent invalidations take a
+// fixed part. The rest, capacity, is for entries and for the tables that grow with them.
 type budget struct {
 	stripes  int64
 	capacity int64
@@ -27,7 +27,7 @@ func (c *Cache) Reserve(bytes int64) {
 }
 
 // ReserveLazily is [Cache.Reserve] without waking the maintenance goroutine. It is for a runtime.AddCleanup function,
-// which must not wake a goroutine of a testing/synctest bubble. Entries make room at the next fill or sweep.
+// which must not wake a goroutine of a testing/synctest bubble. Entries are evicted when that goroutine next runs.
 func (c *Cache) ReserveLazily(bytes int64) { c.reserved.Add(bytes) }
 
 // SetMaxBytes changes Options.MaxBytes. Entries above a smaller budget are evicted in the background. The fixed tables

@@ -63,7 +63,7 @@ type Cache struct {
 	backlog backlog
 
 	hand, handCredit int  // the index page that collectHits is at, and how many entries it may still visit
-	hasTwins         bool // NewTwinView was called, so reportHits must look for twins
+	hasTwins         bool // NewTwinView was called, so entries may have fallback copies
 
 	planned   int    // the number of entries that ristretto's counters were sized for
 	plannedAt uint64 // the count of fills when planned was set
@@ -80,10 +80,10 @@ type Cache struct {
 	shardsMu    sync.Mutex          // guards the replacement of shards and closedViews
 	closedViews map[uint32]struct{} // closed views that may still have entries
 
-	// beforeLock is a test hook. Each fill and invalidation calls it before locking mu.
+	// beforeLock is a test hook. Cache.put and Cache.invalidate call it before locking mu.
 	beforeLock func(Key)
 
-	store *store // belongs to the maintenance goroutine
+	store *store // the ristretto cache; only the maintenance goroutine uses it
 
 	sweepRequests, drainRequests background.Signal
 	waitBegins, waitEnds         chan struct{}

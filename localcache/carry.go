@@ -19,8 +19,8 @@ func (v *view) carry(k Key, t Token) unsafe.Pointer {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// A resident entry has not been invalidated since its own token. If t is current, k has not been invalidated since
-	// t either.
+	// An invalidation removes its key's entry, so an entry that is still in the index is valid. If t is current, no
+	// invalidation of k has arrived since the caller took t either.
 	e := c.index.find(k)
 	if e == nil || e.view != v.id || e.origin != originOf(t.epoch, t.shard.index) || t.stripe.Load() != t.generation {
 		return nil

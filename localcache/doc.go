@@ -22,9 +22,9 @@
 // includes ristretto's tables. Views are counted, too: a few hundred bytes each, and some KiB from the first hit on. A
 // large value may exceed the budget until ristretto has made room for it.
 //
-// Blocking. Get takes no lock. Fill and Invalidate share one lock for a fraction of a microsecond, and background work
-// holds it for one page at a time. None of them waits for ristretto: if fills outpace admission, new entries displace
-// each other. [Cache.Wait] and [Cache.Close] wait for the background work.
+// Blocking. Get takes no lock, except at a view's first hit. Fill and Invalidate share one lock for a fraction of a
+// microsecond, and background work holds it for one page at a time. None of them waits for ristretto: if fills outpace
+// admission, new entries displace each other. [Cache.Wait] and [Cache.Close] wait for the background work.
 //
 // Goroutines. Everything may be called from any goroutine at any time, Close included. A cache owns three goroutines,
 // two of them ristretto's; Close ends them. No user code runs on them. A cache works inside a testing/synctest bubble,

@@ -18,12 +18,12 @@ func (h *header) value() unsafe.Pointer { return unsafe.Add(unsafe.Pointer(h), u
 // header fills one CPU cache line. It is immutable except for its list pointers and hit count.
 type header struct {
 	hi, lo   uint64  // the key
-	origin   origin  // the shard and its epoch, from the token
+	origin   origin  // the Redis server (shard) that the value came from, and its epoch at the fetch
 	deadline Instant // not served at or after it
 
 	newer, older *header // links of the LRU window's list; nil outside the window
 
-	// seen holds the fill time and, in the low bits, the hits not yet reported to the store. Reads count without a
+	// seen holds the fill time and, in the low bits, the hits not yet reported to ristretto. Reads count without a
 	// lock; a lost hit is harmless.
 	seen atomic.Uint64
 
@@ -65,7 +65,8 @@ func (h *header) takeHits(limit uint64) int {
 	return int(taken)
 }
 
-// An origin is an epoch and, in the low bits, the index of its shard.
+// An origin says which Redis server an entry came from, and when. The low bits are the index of the server's [Shard],
+// and the others are the shard's epoch at the fetch.
 type origin uint64
 
 const (

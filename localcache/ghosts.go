@@ -2,8 +2,8 @@ package localcache
 
 import "math/bits"
 
-// ghosts are the fingerprints of recently removed keys. They let the window notice that a removed key is filled again.
-// A later key overwrites an earlier key in the same slot.
+// ghosts are the fingerprints of keys that ristretto recently rejected or evicted. A new fill of such a key resizes the
+// LRU window: see window.adapt. A later key overwrites an earlier key in the same slot.
 type ghosts []uint32
 
 // newGhosts remembers a quarter as many keys as the cache has entries.

@@ -16,8 +16,9 @@ type index struct {
 	directory []atomic.Pointer[page]
 	pages     []*page
 
-	// deepest masks the hash bits that the most often split page needs. Beyond those bits, the directory only repeats
-	// itself. With the mask, reads of a nearly empty cache touch only a few CPU cache lines of the directory.
+	// deepest has one low bit set for each split of the most often split page. Higher hash bits select only duplicate
+	// pointers in the directory. Reads mask those bits off, so in a nearly empty cache they touch only a few CPU cache
+	// lines of the directory.
 	deepest atomic.Uint64
 }
 
@@ -34,7 +35,8 @@ const (
 	bucketEntries = 7
 	pageBytes     = 4 << 10
 
-	// directoryShare is the budget in bytes per directory slot: about the cost of a page of the smallest entries.
+	// directoryShare is the bytes of MaxBytes for which the index's directory gets one slot. It is about what the
+	// entries of one full page cost, if they are as small as possible.
 	directoryShare = 16 << 10
 )
 

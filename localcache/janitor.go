@@ -12,7 +12,8 @@ const (
 	sweepShare    = 100
 )
 
-// maintain is the maintenance goroutine. No other goroutine calls the store.
+// maintain is the maintenance goroutine: it removes expired entries, and passes fills and deletions on to ristretto. No
+// other goroutine calls ristretto.
 func (c *Cache) maintain() {
 	defer func() {
 		c.store.close()
@@ -34,7 +35,7 @@ func (c *Cache) maintain() {
 			sweep = true
 		}
 		signaled(c.drainRequests) // discard a pending request, because drainBacklog runs below
-		// Sweep first, so that unservable entries do not compete with new entries for admission.
+		// Remove expired and outdated entries first, so that they do not compete with new entries for admission.
 		if signaled(c.sweepRequests) || sweep {
 			start := Now()
 			c.sweep()

@@ -12,7 +12,8 @@ import (
 //  2. An invalidation increments the generation, and finds no entry to remove.
 //  3. The fill inserts the old value, which stays until it expires.
 
-// put inserts an entry if its token's generation is current, and counts the fill.
+// put inserts an entry, and counts the fill. It refuses if the cache or the view is closed, if the entry is too large,
+// or if an invalidation has reached the key's stripe (group of keys) since the token t was taken.
 func (c *Cache) put(e *header, t Token, closed *atomic.Bool) (result FillResult) {
 	c.beforeLock(e.key())
 	c.mu.Lock()
@@ -40,7 +41,7 @@ func (c *Cache) put(e *header, t Token, closed *atomic.Bool) (result FillResult)
 			c.evictOriginal(victim, e)
 		}
 	}
-	// If fills outpace the maintenance goroutine and exceed the budget, drop as many bytes of the window's oldest
+	// If fills outpace the maintenance goroutine and exceed the budget, drop as many bytes of the LRU window's oldest
 	// entries as this fill adds. A flood of fills then costs hits, but neither memory nor time. The dropped keys do not
 	// enter window.rejected: ristretto has not judged them, so their return says nothing about the window's size.
 	for shed := int64(0); shed < e.cost() && c.window.entries > 0 && c.used()+min(e.cost(), slack/2) > room+slack; {
@@ -60,14 +61,14 @@ func (c *Cache) put(e *header, t Token, closed *atomic.Bool) (result FillResult)
 	return Filled
 }
 
-// drop removes an entry from the index, and from the window or the store. The caller holds mu.
+// drop removes an entry from the index, and from the LRU window or ristretto. The caller holds mu.
 func (c *Cache) drop(e *header, why removalReason) {
 	c.index.remove(e)
 	c.release(e, why)
 }
 
-// release takes an entry that has left the index out of the window, or queues its deletion from the store. The caller
-// holds mu.
+// release takes an entry that has left the index out of the LRU window, or queues its deletion from ristretto. The
+// caller holds mu.
 func (c *Cache) release(e *header, why removalReason) {
 	if e.inWindow() {
 		c.window.remove(e)
@@ -85,11 +86,12 @@ func (c *Cache) countRemoval(e *header, why removalReason) {
 	c.removed[why]++
 }
 
-// invalidate increments the generation of the key's stripe and removes the key's entry.
+// invalidate removes the key's entry. It also increments the invalidation counter of the key's stripe (group of keys),
+// so that a fetch in progress cannot fill the old value.
 func (c *Cache) invalidate(k Key, cause Cause) (evicted bool) {
 	c.beforeLock(k)
-	// The stripe and the bucket are seldom in the CPU cache when a push arrives. Loading both before the lock overlaps
-	// the two cache misses.
+	// The key's invalidation counter and index bucket are seldom in the CPU cache when an invalidation arrives. Loading
+	// both before the lock overlaps the two CPU cache misses.
 	stripe := c.stripe(k)
 	stripe.Load()
 	c.index.first(k).tags.Load()
@@ -108,7 +110,8 @@ func (c *Cache) invalidate(k Key, cause Cause) (evicted bool) {
 		return false
 	case e.deadline <= Now().Add(ttlRounding):
 		c.drop(e, removedExpired)
-		// An invalidation from Redis is not counted here, because it probably reports the same expiry.
+		// The entry counts as expired. An invalidation from Redis probably reports that same expiry, so it is not
+		// counted. Other invalidations count as having found no entry.
 		if cause == Broadcast || cause == Local {
 			c.absent[cause]++
 		}

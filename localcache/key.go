@@ -13,8 +13,8 @@ type Key struct {
 
 // Part maps the key to one of n partitions, for callers that stripe their own locks. n must be a power of two.
 func (k Key) Part(n int) int {
-	// Use the high bits of hi, because the low bits select the stripe. Otherwise the keys of one partition would crowd
-	// into a few stripes.
+	// Use the high bits of hi, because the low bits select the key's invalidation counter (Cache.stripes). Otherwise
+	// the keys of one partition would crowd into a few counters.
 	return int(k.hi>>48) & (n - 1)
 }
 

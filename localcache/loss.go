@@ -51,7 +51,8 @@ func (s *Shard) Resume(asOf Instant) (resumed bool) {
 			row.kept = epochNone
 		}
 		row.epoch, row.fill, row.paused = epoch, epoch, epochNone
-		// Otherwise a token that was taken during this outage would count as current again during the next outage.
+		// Token.Current compares last. Without a new value, a fetch that began during this outage would look up to date
+		// again during the next outage, and readers would share its old result.
 		row.last = lastEpoch.Add(1)
 		row.asOf = max(row.asOf, asOf)
 	})
@@ -72,7 +73,7 @@ func (s *Shard) Beginnings() uint64 {
 func (s *Shard) Restart(asOf Instant) uint64 {
 	var epoch uint64
 	s.update(func(row *shardState) {
-		row.keep() // after Freeze
+		row.keep() // after Freeze, no Hold has retained the old entries yet
 		epoch = lastEpoch.Add(1)
 		row.epoch, row.fill, row.last, row.paused = epoch, epoch, epoch, epochNone
 		row.asOf = max(row.asOf, asOf)
@@ -146,7 +147,7 @@ func (v *view) keptEntry(k Key, s *Shard) (*header, Instant) {
 // Reread returns a token for refetching k, if the shard retains an entry of k from before a disconnect. The caller then
 // fetches k and fills it. Another fetch of k in the meantime invalidates the token: see [View.Token].
 func (v *view) Reread(k Key, s *Shard) (t Token, ok bool) {
-	t, _ = v.token(k, s) // before the lookup, so that a concurrent dropKept invalidates the token
+	t, _ = v.token(k, s) // before the lookup, so that a newer fetch of k (dropKept) invalidates the token
 	e, _ := v.keptEntry(k, s)
 	return t, e != nil
 }

@@ -3,18 +3,18 @@ package localcache
 import "cmp"
 
 const (
-	// minPlanned is the smallest number of entries that a store is opened for.
+	// minPlanned is the smallest number of entries that ristretto's frequency counters are sized for.
 	minPlanned = 32
 
-	// rebuildAfterFills is the number of fills per entry after which the store is rebuilt with a new hash seed. Cold
-	// keys that share counters with hot keys are never evicted, and accumulate. Rebuilding gains two points of hit
-	// ratio in a small cache under a long Zipf load.
+	// rebuildAfterFills is the number of fills per entry after which ristretto is rebuilt with a new hash seed, if the
+	// cache is over half full. Cold keys that share frequency counters with hot keys are never evicted, and accumulate.
+	// Rebuilding gains two points of hit ratio in a small cache under a long Zipf load.
 	rebuildAfterFills = 32
 )
 
-// resize moves the entries to a new store if the current one is too old or has the wrong size. ristretto sizes its
-// counters once, but the number of entries depends on the values. Too many counters age too slowly, and too few
-// collide. A move also frees oversized maps.
+// resize moves the entries to a new ristretto cache if the current one is too old or has the wrong size. ristretto
+// sizes its frequency counters once, but the number of entries depends on the values. Too many counters age too slowly,
+// and too few collide. A move also frees oversized maps.
 func (c *Cache) resize() {
 	planned, pages := c.replan()
 	if pages == nil {
@@ -41,7 +41,8 @@ func (c *Cache) resize() {
 	}
 }
 
-// replan returns the size for a new store and the pages of the index, or no pages if the current store fits.
+// replan returns how many entries a new ristretto cache should be sized for, and the index pages whose entries must
+// move there. It returns no pages if no rebuild is due.
 func (c *Cache) replan() (planned int, pages []*page) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -2,13 +2,13 @@ package localcache
 
 import "slices"
 
-// Fills and invalidations change the index and the window at once, and leave a backlog for the store. The maintenance
-// goroutine drains it in batches.
+// Fills and invalidations change the index and the LRU window at once, but never wait for ristretto. They queue their
+// changes for ristretto in a backlog, which the maintenance goroutine applies in batches.
 
-// A backlog holds the changes that the store has not received yet. [Cache.mu] guards it.
+// A backlog holds the accesses and deletions that ristretto has not received yet. [Cache.mu] guards it.
 type backlog struct {
-	accesses     []uint64  // store keys, one for each miss or hit
-	deleted      []*header // gone from the index, but still in the store
+	accesses     []uint64  // ristretto's keys, one for each miss or hit
+	deleted      []*header // gone from the index, but still in ristretto
 	deletedBytes int64
 }
 
@@ -29,7 +29,7 @@ func (b *backlog) accessed(e *header, times int) {
 	}
 }
 
-// used is the memory of the entries, including deleted ones that the store still holds. The caller holds mu.
+// used is the memory of the entries, including deleted ones that ristretto still holds. The caller holds mu.
 func (c *Cache) used() int64 { return c.bytes + c.backlog.deletedBytes }
 
 func (c *Cache) averageCost() int64 { return c.bytes / int64(max(c.entries, 1)) }
@@ -40,14 +40,15 @@ func (c *Cache) windowTarget(room int64) int64 {
 	return min(max(c.window.target, 2*c.averageCost()), room*maxWindow/100)
 }
 
-// batchDue reports whether a batch is worth waking the maintenance goroutine for. The caller holds mu.
+// batchDue reports whether the LRU window or the cache has grown enough beyond its size to wake the maintenance
+// goroutine. The caller holds mu.
 func (c *Cache) batchDue() bool {
 	room, slack := c.room()
 	return c.window.bytes > c.windowTarget(room)+min(slack/4, batchEntries/2*c.averageCost()) || c.used() > room+slack/2
 }
 
-// drainBacklog applies the backlog to the store. Concurrent fills cannot keep it from returning: they request the next
-// run.
+// drainBacklog passes the queued accesses, deletions and new entries to ristretto. It takes a limited number of steps,
+// so concurrent fills cannot keep it from returning: they request the next run.
 func (c *Cache) drainBacklog() {
 	c.mu.Lock()
 	steps := 2 * (1 + (c.window.entries+len(c.backlog.deleted))/batchEntries)
@@ -69,7 +70,7 @@ func (c *Cache) drainBacklog() {
 	}
 }
 
-// A batch is one step of work for the store.
+// A batch is what one step of drainBacklog passes to ristretto: accesses, deletions, and new entries for admission.
 type batch struct {
 	accesses           []uint64
 	deleted, offered   []*header
@@ -77,8 +78,8 @@ type batch struct {
 	last               bool // the backlog has no further deletions
 }
 
-// nextBatch takes a batch from the backlog and the window, if there is work. Deletions go first: they make room, and
-// the deletion of a key's old entry must not come after the offer of its new one.
+// nextBatch takes the next work for ristretto from the backlog and the LRU window, if there is any. Deletions go first:
+// they make room, and a late deletion of a key's old entry would remove its new one.
 func (c *Cache) nextBatch() (b batch, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,7 +99,8 @@ func (c *Cache) nextBatch() (b batch, ok bool) {
 			b.offered = append(b.offered, e)
 		}
 	}
-	// An emptier cache needs no access counts: resize replaces ristretto and its counts before the first eviction.
+	// A cache that is at most half full needs no access counts: resize replaces ristretto and its counts before the
+	// first eviction.
 	if c.halfFull {
 		c.collectHits(handSpeed * len(b.offered))
 		b.accesses = c.backlog.accesses
@@ -156,7 +158,7 @@ func (c *Cache) collectHits(n int) {
 	c.handCredit = min(c.handCredit, 0)
 }
 
-// onStoreExit is called for an entry that the store has evicted or rejected.
+// onStoreExit removes an entry that ristretto has evicted or rejected from the index, so that reads miss it.
 func (c *Cache) onStoreExit(e *header, why removalReason) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

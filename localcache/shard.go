@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// epochNone is the epoch of a shard that has none. No entry carries it.
+// epochNone is the epoch of a suspended shard, which serves nothing: see [Shard]. No entry carries it.
 const epochNone = 0
 
 // A Shard is what L1 knows about one Redis server: an epoch and a watermark. An epoch is a period in which no
@@ -24,14 +24,14 @@ type Shard struct {
 type shardState struct {
 	owner *Shard  // nil for a free row; NewShard reuses the rows of closed shards
 	epoch uint64  // only entries of this epoch are served
-	fill  uint64  // only tokens of this epoch may fill; equals epoch, or epochNone after Freeze
+	fill  uint64  // the epoch that a fill's Token must have; equals epoch, or epochNone after Freeze
 	last  uint64  // changes whenever an epoch begins or resumes, which tells one outage from the next
 	asOf  Instant // the watermark: every write acknowledged before it has been applied
 
 	// These fields describe the entries that are retained across a disconnect: see loss.go.
-	paused   uint64  // the epoch that Hold has interrupted
-	kept     uint64  // the first epoch of the entries kept for Reread and GetKept, or epochNone
-	keptAsOf Instant // the watermark when the epoch in kept was interrupted
+	paused   uint64  // the epoch that Hold has interrupted, and that Resume may continue
+	kept     uint64  // the oldest epoch whose entries are retained, or epochNone
+	keptAsOf Instant // the watermark at the disconnect that ended that epoch
 }
 
 // A shardTable has the state of all shards, and is immutable once published. A read must load the table before it looks
@@ -42,7 +42,8 @@ type shardState struct {
 //  3. The read loads the new watermark, and serves the old entry as fresh.
 type shardTable []shardState
 
-// has reports whether an entry of this origin may be served.
+// has reports whether an entry's shard is still in the epoch of the entry's fetch. Otherwise an invalidation may have
+// been lost, and the entry must not be served.
 func (t *shardTable) has(o origin) bool {
 	return o.shard() < len(*t) && (*t)[o.shard()].epoch == o.epoch()
 }
@@ -120,15 +121,16 @@ func (c *Cache) Flush() {
 	}
 }
 
-// Suspend ends the epoch without a new one: nothing of this shard is served or filled until Renew.
+// Suspend ends the epoch without a new one. None of the shard's entries is served or filled until a new epoch begins,
+// as with Renew.
 func (s *Shard) Suspend() {
 	s.update(func(row *shardState) {
 		row.epoch, row.fill, row.paused, row.kept = epochNone, epochNone, epochNone, epochNone
 	})
 }
 
-// Freeze refuses fills and stops the watermark until Renew or Suspend. Entries are still served to readers that accept
-// the watermark. It does nothing to a suspended shard.
+// Freeze refuses fills and stops the watermark, until a call such as Renew, Restart or Resume makes the shard live
+// again. Entries are still served to readers that accept the watermark. It does nothing to a suspended shard.
 func (s *Shard) Freeze() {
 	s.update(func(row *shardState) { row.fill = epochNone })
 }
@@ -172,8 +174,9 @@ func (s *Shard) row() *shardState {
 	return &noRow
 }
 
-// update publishes a copy of the table with change applied to the shard's row. It requests a sweep if an epoch ended.
-// Copying is cheap: tables are small, and updates are heartbeats, a few per second for each server.
+// update publishes a copy of the table with change applied to the shard's row. If an epoch has ended, it requests the
+// background deletion of that epoch's entries. Copying is cheap: tables are small, and updates are heartbeats, a few
+// per second for each server.
 func (s *Shard) update(change func(*shardState)) {
 	c := s.cache
 	c.shardsMu.Lock()

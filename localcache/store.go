@@ -51,8 +51,8 @@ const (
 	probeKey = 0
 )
 
-// storeBytes returns the heap of a store that was opened for planned entries and has held at most peak entries. Go's
-// maps do not shrink.
+// storeBytes returns the heap of a ristretto cache that was sized for planned entries and has held at most peak
+// entries. The peak counts, because Go's maps do not shrink.
 func storeBytes(planned, peak int) int64 {
 	counters := countersPerEntry * int64(planned)
 	sketch := 2 * powerOfTwoUpTo(2*counters-1)         // 4 rows of 4 bits a counter, rounded up

@@ -12,11 +12,11 @@ type Token struct {
 	stripe     *atomic.Uint64
 	generation uint64
 	epoch      uint64
-	last       uint64 // shardState.last when the token was taken, which tells one outage from the next
+	last       uint64 // shardState.last when the token was taken; see Current
 }
 
-// Token records the generation of the key's stripe and the shard's epoch for fills. It panics if the shard belongs to
-// another cache.
+// Token returns the permit to fill k with a value that is fetched after this call. It records the invalidation count of
+// the key's stripe (group of keys), and the shard's epoch. It panics if the shard belongs to another cache.
 //
 // While the shard retains entries from before a disconnect (see [Shard.Hold]), Token removes that entry of k and
 // invalidates its token from [View.Reread]. The caller's fetch may find a newer value, and later readers must not get

@@ -1,6 +1,6 @@
 package localcache
 
-// twinView is set in the id of a view from [NewTwinView].
+// twinView is the bit in a view's id that marks its entries as fallback copies: see [NewTwinView].
 const twinView = 1 << 31
 
 // NewTwinView is [NewView] for fallback copies (twins) of another view's entries (originals). Fill a twin under the
@@ -23,7 +23,8 @@ func (c *Cache) originalOf(e *header) *header {
 	return c.index.find(e.key().Twin())
 }
 
-// reportHits queues the hits of an entry for ristretto, and credits them to the entry's twin too. The caller holds mu.
+// reportHits queues the hits of an entry for ristretto, and credits them to the entry's fallback copy too: see
+// NewTwinView. The caller holds mu.
 func (c *Cache) reportHits(e *header, hits int) {
 	c.backlog.accessed(e, hits)
 	if hits == 0 || !c.hasTwins || e.view&twinView != 0 {

@@ -7,8 +7,8 @@ import (
 	"unsafe"
 )
 
-// A View is a typed cache that shares the store and the budget of its [Cache] with other views. It is usable until
-// either is closed.
+// A View is a typed cache that shares the storage and the byte budget of its [Cache] with other views. It is usable
+// until either is closed.
 type View[V any] struct{ view }
 
 // view is the part of a View that does not depend on the value type. Go compiles it once, however many value types a
@@ -59,7 +59,7 @@ func (v *view) bytes() int64 {
 // It may be called more than once, and is not required before [Cache.Close].
 func (v *view) Close() {
 	c := v.cache
-	c.mu.Lock() // a fill that is under way ends first
+	c.mu.Lock() // waits for a running fill, so that no entry is added after the close
 	closed := v.closed.Swap(true)
 	c.mu.Unlock()
 	if closed {
@@ -119,7 +119,7 @@ func (r Result) String() string {
 // To accept staleness d, read the clock before the call and pass now and now.Add(-d). The result points into the entry
 // and stays valid while it is held. The value is shared with all other readers and must not be modified.
 //
-// Get does not allocate and does not block.
+// Get neither allocates nor takes a lock, except at the view's first hit, which allocates the hit counters.
 func (v *View[V]) Get(k Key, now, notBefore Instant) (*V, Result) {
 	value, result := v.get(k, now, notBefore)
 	return (*V)(value), result
@@ -192,13 +192,14 @@ type FillResult uint8
 const (
 	// Filled: the value is visible. ristretto decides later whether it stays.
 	Filled FillResult = iota
-	// FillInvalidated: the key was invalidated after the token was taken.
+	// FillInvalidated: the key, or another key of its stripe (group of keys), was invalidated after the token was
+	// taken.
 	FillInvalidated
 	// FillEpoch: the shard was not live when the token was taken, or its epoch has ended since.
 	FillEpoch
-	// FillCapacity: the value is larger than the whole budget, or than 8 GiB.
+	// FillCapacity: the value is larger than the part of the budget that entries may use, or than 8 GiB.
 	FillCapacity
-	// FillClosed: the cache is closed.
+	// FillClosed: the cache or the view is closed.
 	FillClosed
 
 	fillResults
@@ -225,7 +226,8 @@ func (r FillResult) String() string {
 // negative cost counts as zero. Fill adds the size of the entry itself, which includes V.
 //
 // A token for another key counts as invalidated, if Fill can detect it. Either of two overlapping fills of a key may
-// win. Once the later of two fills has returned, the earlier value is no longer served. Fill does not block.
+// win. Once the later of two fills has returned, the earlier value is no longer served. Fill does not wait for
+// ristretto.
 func (v *View[V]) Fill(k Key, t Token, value V, deadline Instant, cost int64) FillResult {
 	result := v.check(k, t, cost)
 	if result != Filled {
@@ -250,7 +252,7 @@ func (v *view) put(k Key, t Token, e *header, deadline Instant, cost int64) Fill
 func (v *view) refuse(k Key, t Token, result FillResult) FillResult {
 	c := v.cache
 	if result == FillEpoch && t.shard != nil && t.shard.cache == c && t.shard.Keeps() {
-		c.dropKept(k) // the caller's value may be newer than the entry from before the disconnect
+		c.dropKept(k) // the refused value may be newer than k's retained entry, which must not be served after it
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -258,8 +260,8 @@ func (v *view) refuse(k Key, t Token, result FillResult) FillResult {
 	return result
 }
 
-// check rejects a fill early, to save work. The authoritative checks come later: put checks the generation, and reads
-// check the epoch.
+// check rejects a fill early, to save work. The authoritative checks come later, under the lock or at the read:
+// Cache.put checks for an invalidation since the token was taken, and reads check the shard's epoch.
 func (v *view) check(k Key, t Token, cost int64) FillResult {
 	c := v.cache
 	switch {
