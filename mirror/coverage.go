@@ -74,41 +74,43 @@ type coverage struct {
 	scope
 	seen    map[*servers.Server]observation
 	missing topology.SlotSet // the slots that are not covered
-	lost    topology.SlotSet // slots uncovered since the running scan began; it cannot restore them
-	losses  uint64           // how often slots have been uncovered
+	lost    topology.SlotSet // the slots uncovered during the running scan, which therefore cannot restore them
+	losses  uint64           // how often slots have lost their coverage, and needed a new scan
 
-	covered state  // how recent the covered slots are, apart from keys with a mark
-	holes   []hole // the missing slots, oldest first
+	covered state  // how recent the covered slots are, apart from changed keys that wait to be read
+	holes   []hole // the slots that need a scan, grouped by when they lost coverage, oldest first
 
 	// The results of the last call of observe.
 	live    bool               // each primary has a tracking connection
 	pushed  localcache.Instant // the oldest watermark of the primaries
-	placed  localcache.Instant // the time of the oldest CLUSTER NODES reply; it limits the watermark too
+	placed  localcache.Instant // the time of the oldest CLUSTER NODES reply; a later slot move may be unseen
 	flushed localcache.Instant // when an event such as FLUSHALL or a slot move last cleared a primary's L1
 }
 
-// A hole is the missing slots that were last covered at the same time.
+// A hole is a group of cluster slots that need a new scan, and whose keys were last known to be current at the same
+// time.
 type hole struct {
 	state
 	slots *topology.SlotSet
 }
 
-// maxHoles limits coverage.holes. Further slots join the last hole, and so count as older than they are.
+// maxHoles limits the groups of slots that wait for a scan. Further slots join the last group, and so count as staler
+// than they are.
 const maxHoles = 16
 
 type observation struct {
 	gaps      uint64
-	placement *servers.Placement // nil outside a cluster, and before the first check
+	placement *servers.Placement // the server's slots; nil outside a cluster, and before CLUSTER NODES has answered
 }
 
-// observe updates the watermarks from the primaries. It uncovers the slots of each primary that is new, is gone or may
-// have lost invalidations, and the slots that have moved.
+// observe updates the watermarks from the primaries. It marks slots as needing a scan: those of each primary that is
+// new, is gone or may have lost invalidations, and those that have moved.
 func (c *coverage) observe() {
 	primaries := c.primaries()
 	c.live, c.pushed, c.placed = len(primaries) > 0, localcache.Never, localcache.Never
 	for _, s := range primaries {
-		// Read the watermark before Gaps. In the other order, a reconnect in between would go unnoticed, and its later
-		// watermark would vouch for the old copy.
+		// Read the watermark before Gaps, which counts reconnects and other losses of invalidations. In the other
+		// order, a reconnect in between would go unnoticed, and its later watermark would vouch for the old copy.
 		c.pushed = min(c.pushed, s.Shard.AsOf())
 		c.live = c.live && s.Shard.Live() && !s.Degraded()
 		c.flushed = max(c.flushed, s.Flushed())
@@ -154,7 +156,7 @@ func moved(before, now *servers.Placement) *topology.SlotSet {
 	return slots
 }
 
-// loseServer uncovers the slots that a server owns or imports.
+// loseServer marks the slots that a server owns or imports as needing a scan.
 func (c *coverage) loseServer(s *servers.Server) {
 	c.lose(c.owned(s))
 	for _, source := range c.seen {
@@ -195,7 +197,7 @@ func (c *coverage) lose(slots *topology.SlotSet) {
 	c.losses++
 }
 
-// reset uncovers all slots of a copy that has been emptied.
+// reset marks all slots as needing a scan, after the copy has been emptied.
 func (c *coverage) reset() {
 	c.covered.asOf, c.holes, c.missing = unknown, nil, topology.SlotSet{}
 	c.lose(c.slots())
@@ -203,8 +205,9 @@ func (c *coverage) reset() {
 
 func (c *coverage) incomplete() bool { return len(c.holes) > 0 }
 
-// whole returns how recent the entire copy is, apart from keys with a mark: the state of the oldest missing slots, if
-// there are any. The result advances even if some slot is missing at every moment, as during a resharding.
+// whole returns how recent the entire copy is, apart from changed keys that wait to be read. If slots need a scan, that
+// is the state of the slots that have waited longest. The result advances even if some slot needs a scan at every
+// moment, as during a resharding.
 func (c *coverage) whole() state {
 	if c.incomplete() {
 		return c.holes[0].state
@@ -216,7 +219,8 @@ func within(slots, limit *topology.SlotSet) *topology.SlotSet {
 	return slots.Without(slots.Without(limit))
 }
 
-// covers reports whether the slot of a key is covered. The empty key stands for all keys.
+// covers reports whether a key's slot has been scanned, and has lost no invalidation since. The empty key stands for
+// all keys.
 func (c *coverage) covers(key string) bool {
 	return !c.incomplete() || key != "" && !c.missing.Has(tracking.Slot(c.prefix, key))
 }
@@ -233,7 +237,8 @@ var (
 	errMigrating = errors.New("a slot is moving to a primary that is not tracked yet, because it owned no slots")
 )
 
-// begin plans a scan of the missing slots whose holders are all tracked. The caller has called observe.
+// begin plans a scan of the slots that need one. It leaves out a slot whose owner or migration target has no tracking
+// connection. The caller has called observe.
 func (c *coverage) begin() (*plan, error) {
 	if !c.live || c.placed == unknown || !c.pool.Routes() {
 		return nil, errUncovered
@@ -272,8 +277,8 @@ func (c *coverage) begin() (*plan, error) {
 	return p, nil
 }
 
-// end covers the slots of a finished scan, except those that were lost meanwhile. It reports whether it has covered
-// any.
+// end marks the slots of a finished scan as complete, except those that may have lost an invalidation during the scan.
+// It reports whether it has marked any.
 func (c *coverage) end(p *plan) bool {
 	restored := p.slots.Without(&c.lost)
 	c.missing = *c.missing.Without(restored)

@@ -21,12 +21,12 @@ type flight struct {
 
 	// These results are set before done is closed.
 	entry   *entry
-	tracked bool  // the reply comes from the tracked owner of the key
+	tracked bool  // the reply comes from the key's owner, which will send invalidations for it
 	err     error // why there is no entry
 }
 
-// ask returns a flight for a key whose command has not been sent yet. The caller holds mu, and has checked that the
-// mirror is not closed.
+// ask returns a fetch of the key from Redis that has not been sent yet, so its reply includes every earlier write. The
+// caller holds mu, and has checked that the mirror is not closed.
 func (m *mirror) ask(ctx context.Context, key string) *flight {
 	if running := m.flights[key]; running != nil {
 		if running.next == nil {
@@ -53,7 +53,8 @@ func (m *mirror) ask(ctx context.Context, key string) *flight {
 
 var errNotConnected = errors.New("no Redis server has been reached yet")
 
-// fetch sets the results of a flight. Concurrent fetches share round trips, as the misses of a cache do.
+// fetch reads one key from Redis, and stores the entry or the error in f. Concurrent fetches share round trips, as the
+// misses of a cache do.
 func (m *mirror) fetch(ctx context.Context, key string, f *flight) {
 	keys := []string{m.keys.Full(key)}
 	replies := []l2.Reply{m.node.Remote.Fetch(ctx, keys[0])}
@@ -72,7 +73,7 @@ func (m *mirror) fetch(ctx context.Context, key string, f *flight) {
 	}
 }
 
-// land ends a flight, and returns the next one or nil.
+// land ends the fetch f of a key, and wakes the reads that wait for it. It returns the key's next fetch, or nil.
 func (m *mirror) land(key string, f *flight) *flight {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -192,7 +192,7 @@ type mirrorCore interface {
 // mirror implements mirrorCore.
 type mirror struct {
 	switches readthrough.Switches
-	hitAsOf  atomic.Int64  // the watermark for lock-free hits; unknown disables them
+	hitAsOf  atomic.Int64  // the watermark for lock-free hits; the constant unknown disables them
 	drops    atomic.Uint64 // how often the table was emptied
 	table    table         // changed under mu
 
@@ -208,17 +208,17 @@ type mirror struct {
 	staleLimit time.Duration
 	telemetry  *telemetry.Mirror
 	scope      scope
-	recorded   atomic.Bool       // a Compute has read the mirror
+	recorded   atomic.Bool       // a derived value's Compute function has read the mirror
 	wake       background.Signal // wakes the goroutine of run
 	life       context.Context   // ends with Close
 	stop       func() error
-	flying     sync.WaitGroup // the goroutines of flights
+	flying     sync.WaitGroup // the goroutines that fetch single keys for waiting reads
 	done       chan struct{}  // closed when run and all flights have returned
 
 	// Only the goroutine of run uses these fields.
 	weight       send.ItemSize
 	resting      localcache.Instant // after a failure, no scan starts before this instant
-	reviewed     uint64             // coverage.losses at the start of the last scan that reread the known keys
+	reviewed     uint64             // coverage.losses when a scan last reread the copy's keys: see checkLimit
 	logged       error              // the last failure in the log, or nil after a success
 	loggedPolicy string
 
@@ -226,24 +226,24 @@ type mirror struct {
 	coverage   coverage
 	emptied    localcache.Instant // when the mirror was created, or its copy last discarded
 	fenced     localcache.Instant // start of the last Client.Fence that succeeded or found a connection down
-	barriers   int                // counts those fences and local flushes: see barrier
-	flushed    int                // the value of barriers after the last flush
+	barriers   int                // counts Client.Fence calls and local flushes: see barrier
+	flushed    int                // barriers at the last flush; reads may not use data from before it
 	marks      map[string]*mark
-	marked     uint64 // how many marks have been created; it numbers them
+	marked     uint64 // how often a key has been marked as changed; it numbers the marks
 	queue      []string
 	batch      []string           // the Redis keys that run is reading
-	backlog    int64              // bytes of the placeholder entries of changed keys that are not in the copy
+	backlog    int64              // memory of the new keys that wait to be read: see minBacklog
 	volatile   int                // present keys with a TTL
-	flights    map[string]*flight // the running direct fetches, by key
+	flights    map[string]*flight // the running fetches of single keys that reads wait for
 	schedule   schedule
-	timer      *time.Timer   // fires when the first entry of schedule is due
+	timer      *time.Timer   // fires when the next key expires, or is due for another read
 	progress   chan struct{} // closed when a waiting read should look again; nil if none waits
 	watchers   map[*watcher]struct{}
 	broken     error // an ErrTooLarge until the next complete scan, or an ErrClosed
-	dropped    bool  // changes are ignored until the next scan begins
+	dropped    bool  // the copy was discarded, so changes are ignored until the next scan begins
 	loaded     bool  // a scan has covered all slots
 	published  bool  // New has returned the mirror
-	unanswered bool  // the last direct fetch failed, and Redis has answered no batch since
+	unanswered bool  // Redis failed a read's own fetch, and has answered the mirror nothing since
 	failure    error // the error of the last read that failed
 	failedAt   localcache.Instant
 	stats      Stats
@@ -268,9 +268,11 @@ func New[V any](ctx context.Context, client *nearcache.Client, config Config[V])
 	return &Mirror[V]{core: core}, nil
 }
 
+// open must not be inlined, or the user's package would compile the types inside a mirror: see mirrorCore.
+//
 //go:noinline
 func open(ctx context.Context, client *nearcache.Client, config erasedConfig) (mirrorCore, error) {
-	m := new(mirror) // inlining would show this type to the user's compiler
+	m := new(mirror)
 	return m, m.open(ctx, client, config)
 }
 

@@ -22,38 +22,39 @@ type query struct {
 	began, notBefore localcache.Instant
 	flags            readthrough.Flags
 	key              string         // empty for all keys
-	call             *inflight.Call // the loader or Compute that reads, or nil
-	inputs           *deps.Set      // the inputs of the Compute that reads, or nil
-	picky            bool           // the reader is a loader, or a Compute with a bound below MaxStaleness
+	call             *inflight.Call // the call of a loader or of a derived value's Compute that reads, or nil
+	inputs           *deps.Set      // the inputs of the derived value that is being computed, or nil
+	picky            bool           // the reader is a loader or a strict Compute, and avoids stale answers
 	fenced           bool           // the read's own fence has succeeded
 	unfenced         error          // why the read's own fence has failed
-	late             bool           // the first, shorter wait is over: see patienceShare
+	late             bool           // the read has waited for its share of RemoteTimeout: see patienceShare
 	last             bool           // the read cannot wait any longer
 
-	flight   *flight // the direct fetch that the read waits for
-	answered *flight // the direct fetch that has answered the read
-	unasked  error   // why the last direct fetch gave no answer
+	flight   *flight // the fetch of the key from Redis that the read waits for
+	answered *flight // the fetch from Redis that has answered the read in place of the copy
+	unasked  error   // why the read's last fetch from Redis gave no answer
 
-	// barriers is mirror.barriers at the read's first attempt. The read ignores later fences, because a steady stream
-	// of them could make it wait forever.
+	// barriers is the count of fences and flushes (mirror.barriers) at the read's first attempt. The read ignores later
+	// fences, because a steady stream of them could make it wait forever.
 	barriers  int
 	attempted bool
 
-	// marked and asOf are mirror.marked and the watermark when the copy as a whole first satisfied the read. The read
-	// does not wait for keys that change later, because a steady stream of changes could make it wait forever.
+	// marked and asOf are the count of key changes (mirror.marked) and the watermark when the copy as a whole was first
+	// recent enough for the read. The read does not wait for keys that change later, because a steady stream of changes
+	// could make it wait forever.
 	marked uint64
 	asOf   localcache.Instant // 0 until the copy as a whole has satisfied the read
 
 	// The results of an attempt.
 	waits bool          // another attempt may succeed
 	fence bool          // the next attempt needs a fence first
-	asks  bool          // the next attempt needs a direct fetch first
+	asks  bool          // the read must fetch its key from Redis before the next attempt
 	age   time.Duration // the age of a stale answer, or 0
 	old   bool          // the answer is within the staleness bound, but the key may have changed
 }
 
-// A read of one key waits RemoteTimeout/patienceShare for the copy to catch up. It then fetches the key from Redis
-// itself.
+// A read of one key waits at most RemoteTimeout/patienceShare for the copy to catch up. It then fetches the key from
+// Redis itself.
 const patienceShare = 4
 
 func (m *mirror) begin(ctx context.Context, from readthrough.Query, key string) query {
@@ -104,8 +105,9 @@ func (m *mirror) await(ctx context.Context, q *query, answer func() error) (err 
 	}
 	if err != nil || q.age > 0 {
 		q.inputs.Refuse(m.keys.Full(cmp.Or(q.key, "*")), "could not be read within its bound")
-		// The key's invalidation has already arrived or was lost, so nothing would invalidate the derived value later.
 	} else if q.old {
+		// The key's invalidation has already arrived or was lost, so nothing would invalidate a derived value later.
+		// Refuse keeps that value from being cached.
 		q.inputs.Refuse(m.keys.Full(cmp.Or(q.key, "*")), "came from a mirror that has not caught up with Redis")
 	}
 	if err == nil && q.age > 0 {
@@ -121,8 +123,8 @@ func (m *mirror) wait(ctx context.Context, q *query, progress <-chan struct{}, r
 		m.awaitFlight(ctx, q, retry)
 	case q.fence:
 		q.unfenced = m.node.Servers.FencePrimaries(ctx, m.scope.primaries())
-		// A failed fence means that a disconnect or a scan follows. Len and All cannot ask Redis, so they wait for
-		// that.
+		// After a failed fence, the mirror will see a disconnect or start a scan. Len and All (no key) cannot ask
+		// Redis, so they wait for the mirror's progress instead of fencing again at once.
 		if q.fenced = q.unfenced == nil; !q.fenced && q.key == "" {
 			_ = background.Wait(ctx, progress)
 		}
@@ -131,7 +133,8 @@ func (m *mirror) wait(ctx context.Context, q *query, progress <-chan struct{}, r
 	}
 }
 
-// awaitFlight asks Redis for the key of a read. It pauses first if the last flight has failed or found a lease.
+// awaitFlight fetches the key of a read from Redis. It pauses first if the read's last fetch has failed or found a
+// lease.
 func (m *mirror) awaitFlight(ctx context.Context, q *query, retry *background.Backoff) {
 	if q.flight == nil && ctx.Err() == nil && (q.unasked == nil || retry.Wait(ctx)) {
 		m.locked(func() {
@@ -187,7 +190,7 @@ var (
 )
 
 // judgeAll returns nil if the copy as a whole is recent enough for a read. Otherwise it returns the reason, and sets in
-// q what the read does next. judgeKey checks the keys that have a mark. The caller holds mu.
+// q what the read does next. Keys that have changed and wait to be read are left to judgeKey. The caller holds mu.
 func (m *mirror) judgeAll(q *query) error {
 	m.advance()
 	c, unmarked := &m.coverage, m.stateOf(q.key)
@@ -197,8 +200,9 @@ func (m *mirror) judgeAll(q *query) error {
 		// After its own fence, a Fresh read accepts a watermark equal to its start: see readpolicy.Fresh.
 		behind := c.pushed < q.notBefore && (!q.fenced || c.pushed < q.began)
 		placedAfter := m.fenced
-		// A slot move invalidates only the derived values that exist when it clears L1. So a later Compute needs a
-		// CLUSTER NODES reply from after that moment.
+		// A slot move invalidates only the derived values that exist when it clears L1. A value that is computed later
+		// could use the copy from before the move, and nothing would invalidate it. So its read needs a CLUSTER NODES
+		// reply from after L1 was cleared.
 		if q.inputs != nil {
 			placedAfter = max(placedAfter, c.flushed)
 		}
@@ -233,7 +237,7 @@ func (m *mirror) judgeAll(q *query) error {
 	return m.unavailable(cause)
 }
 
-// flightErr returns why no flight has answered the read, or nil if it has had none.
+// flightErr returns why the read's own fetches from Redis have given no answer, or nil if it has made none.
 func (q *query) flightErr() error {
 	if q.flight != nil {
 		return cmp.Or(q.unasked, errNoReply)
@@ -247,7 +251,7 @@ func (q *query) prefersCurrent() bool {
 	return q.inputs != nil && q.unasked == nil && !q.late && !q.last
 }
 
-// failed reports whether Redis has not answered the read's last flight.
+// failed reports whether the read's last fetch from Redis has failed. Finding a lease is no failure.
 func (q *query) failed() bool { return q.unasked != nil && !errors.Is(q.unasked, ErrLeased) }
 
 // judgeKey returns nil if a key's entry is recent enough for a read, and otherwise the reason. k is the key's mark, or
@@ -256,10 +260,12 @@ func (m *mirror) judgeKey(q *query, key string, k *mark) error {
 	if k == nil || k.asOf > q.began || q.asOf != 0 && k.serial > q.marked && k.asOf >= q.asOf {
 		return nil
 	}
-	// The entry is outdated if this node has written the key since, or a direct fetch has returned another value.
+	// The entry is outdated if this node has written the key since, or a read's own fetch from Redis has returned
+	// another value. Serving it would break read-your-writes or monotonic reads.
 	outdated := k.asOf <= k.written || k.answer != nil && *k.answer != m.table.find(key).content()
 	if !outdated && m.usable(q, k.state) {
-		// A Compute waits instead if the key is being read again without errors, so that its result can be cached.
+		// The old entry is within the staleness bound, but a derived value that used it could not be cached. So a read
+		// inside a Compute waits instead, if the key is being read again without errors.
 		if !q.prefersCurrent() || q.asOf == 0 || k.err != nil {
 			return nil
 		}

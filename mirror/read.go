@@ -120,7 +120,8 @@ func (m *mirror) get(ctx context.Context, from readthrough.Query, key string) (*
 		return nil, 0, err
 	}
 	if f := q.answered; f != nil {
-		// An untracked server sends no invalidation for later writes, so a derived value must not cache this answer.
+		// An untracked server sends no invalidation for later writes, so a derived value that used this answer must not
+		// be cached.
 		if e, due = f.entry, f.entry.due; !f.tracked {
 			q.inputs.Refuse(m.keys.Full(key), "was read from a server that is not tracked for it")
 		}

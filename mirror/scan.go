@@ -22,8 +22,9 @@ var (
 	errBacklog   = errors.New("too many changed keys wait to be read")
 )
 
-// scan lists and reads the keys of the slots that are not covered. Tracking began before the scan. So the listing has
-// every key that does not change or move meanwhile, and an invalidation names every other key.
+// scan lists and reads the keys of the slots for which the copy may be incomplete: see coverage. Tracking began before
+// the scan. So the listing has every key that does not change or move meanwhile, and an invalidation names every other
+// key.
 func (m *mirror) scan(ctx context.Context) error {
 	if err := m.node.Servers.CheckPlacement(ctx, m.scope.primaries(), localcache.Now()); err != nil {
 		return err
@@ -32,7 +33,8 @@ func (m *mirror) scan(ctx context.Context) error {
 	m.advance()
 	losses := m.coverage.losses
 	p, err := m.coverage.begin()
-	// Check tracking after advance. If tracking ends later, the next advance sees that, and uncovers the slots again.
+	// Check tracking after advance has looked at the servers. If tracking ends later, the next call of advance sees
+	// that, and marks the slots as needing another scan.
 	if err = cmp.Or(m.scope.checkTracked(), err); err != nil {
 		m.mu.Unlock()
 		return err
@@ -44,7 +46,7 @@ func (m *mirror) scan(ctx context.Context) error {
 	m.dropped = errors.Is(m.broken, errs.ErrClosed)
 	known := m.table.all()
 	m.mu.Unlock()
-	defer m.wake.Give() // the scan may have consumed the wake-up for a later disconnect
+	defer m.wake.Give() // the scan may have consumed the signal of a disconnect, so make run look again
 
 	return m.telemetry.Scan(ctx, func(ctx context.Context) error {
 		if err := m.reread(ctx, p, known); err != nil {
@@ -85,8 +87,9 @@ func (m *mirror) reread(ctx context.Context, p *plan, known []*entry) error {
 	return nil
 }
 
-// discover lists the primaries of a plan side by side, and reads the keys that the copy lacks. walked means that it has
-// used SCAN. listErr concerns only some primaries, whose slots stay missing.
+// discover lists the keys on the plan's primaries in parallel, and reads those that the copy lacks. walked means that a
+// listing has used SCAN. listErr is the failure of some listings, whose slots then need another scan. err ends the
+// whole scan.
 func (m *mirror) discover(ctx context.Context, p *plan) (walked bool, listErr, err error) {
 	listing, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -146,8 +149,8 @@ func (m *mirror) list(ctx context.Context, p *plan, s *servers.Server, found cha
 	})
 }
 
-// step does one round of a scan. It reads the keys that have changed and the given listed keys, and advances the
-// watermark of the covered slots. An error ends the scan.
+// step does one step of a scan. It reads the keys that have changed and the given listed keys, and advances the
+// watermark of the slots that need no scan. An error ends the scan.
 func (m *mirror) step(ctx context.Context, p *plan, keys []string) error {
 	failure := cmp.Or(m.drain(ctx), m.read(ctx, keys))
 	_, _ = m.checkPlacement(ctx), m.checkLimit(ctx) // ignore errors: both checks run again later
@@ -164,7 +167,7 @@ func (m *mirror) step(ctx context.Context, p *plan, keys []string) error {
 	case !m.loaded && send.NeedsOperator(failure):
 		return failure
 	}
-	return nil // a key whose read failed keeps its mark, and is read again
+	return nil // a key whose read failed stays marked as changed, and is read again
 }
 
 // commit marks the slots of a finished scan as covered, so that reads may use their keys.
@@ -173,7 +176,7 @@ func (m *mirror) commit(p *plan, walked bool) error {
 	defer m.mu.Unlock()
 	if m.advance(); m.dropped {
 		return m.broken
-	} else if !m.coverage.live { // the data connections may have moved to another server
+	} else if !m.coverage.live { // without tracking, the scan may have read another server after a failover
 		return errOvertaken
 	}
 	if !m.coverage.end(p) {

@@ -26,8 +26,8 @@ type state struct {
 	passed int                // the data is newer than this many fences and flushes: see barrier
 }
 
-// An entry is the last state that was read for a key. An absent key has an entry only while it is marked.
-// The value follows the entry: see newEntry.
+// An entry is the last state that was read for a key. An absent key has an entry only while it waits to be read again:
+// see mark. The value follows the entry in memory: see newEntry.
 type entry struct {
 	present  bool
 	volatile bool               // it has a TTL
@@ -37,7 +37,7 @@ type entry struct {
 	expired  localcache.Instant // from when the key has certainly expired
 
 	// Guarded by mirror.mu.
-	due   localcache.Instant // when the key may expire, or is read again
+	due   localcache.Instant // when the key may expire, or is read again after a failure or a lease
 	place int                // position in mirror.schedule, from 1; 0 if not scheduled
 
 	// A hit reads these fields, so they come last, next to the value in memory.
@@ -71,10 +71,10 @@ func (e *entry) content() content {
 type mark struct {
 	state   // how recent the key's entry is
 	step    step
-	serial  uint64             // the value of mirror.marked when the mark was created
+	serial  uint64             // numbers the marks, so that a read can ignore later changes
 	written localcache.Instant // when this node last wrote the key
-	answer  *content           // what a direct fetch has returned, until a later batch has read the key
-	raced   bool               // the running batch may have read the key before that direct fetch
+	answer  *content           // what a read's own fetch returned, until the mirror has read the key again
+	raced   bool               // the mirror's running batch may have read the key before that fetch did
 	leased  bool               // the last successful read found a lease
 	err     error              // why the last read of the key failed
 }
@@ -146,8 +146,9 @@ func (m *mirror) slotOf(key string) *topology.SlotSet {
 	return oneSlot(tracking.Slot(m.keys.Prefix, key))
 }
 
-// answered records what a direct fetch has returned for a key, so that later reads do not return an older state. It
-// does not store the answer in the copy, because a concurrent batch may have read a newer or an older value.
+// answered records what a read's own fetch from Redis has returned for a key, so that later reads do not return an
+// older state. It does not store the answer in the copy, because a concurrent batch may have read a newer or an older
+// value.
 func (m *mirror) answered(key string, answer content) {
 	e, k, raced := m.table.find(key), m.marks[key], slices.Contains(m.batch, m.keys.Full(key))
 	if m.dropped || e.content() == answer && !raced && (k == nil || k.answer == nil) {
@@ -163,9 +164,9 @@ func (m *mirror) answered(key string, answer content) {
 	}
 }
 
-// barrier records a fence or a flush. Later reads must see every earlier write, so they may not use a marked key or an
-// out-of-sync copy, even within their staleness bound. Barriers are counted and not timed, because equal clock readings
-// prove no order.
+// barrier records a fence or a flush. Later reads must see every earlier write. So they may not use a changed key that
+// waits to be read, or an out-of-sync copy, even within their staleness bound. Barriers are counted and not timed,
+// because equal clock readings prove no order.
 func (m *mirror) barrier() {
 	m.barriers++
 	m.hitAsOf.Store(int64(unknown))
@@ -180,7 +181,7 @@ func (m *mirror) flush(slots *topology.SlotSet) {
 	m.wake.Give()
 }
 
-// stateOf returns how recent the copy is for a key without a mark. The empty key stands for all keys.
+// stateOf returns how recent the copy is for a key that is not marked as changed. The empty key stands for all keys.
 func (m *mirror) stateOf(key string) state {
 	if m.coverage.covers(key) {
 		return m.coverage.covered
@@ -188,8 +189,8 @@ func (m *mirror) stateOf(key string) state {
 	return m.coverage.whole()
 }
 
-// mark returns the mark of a key, and creates it if necessary. A new mark starts at the mirror's watermark. So reads
-// may use the old entry while the key is read again, but only within their staleness bound.
+// mark flags a key as changed, unless it is flagged already, and returns its mark. A new mark starts at the mirror's
+// watermark. So reads may use the old entry while the key is read again, but only within their staleness bound.
 func (m *mirror) mark(key string) *mark {
 	if k := m.marks[key]; k != nil {
 		return k
@@ -215,8 +216,8 @@ func (m *mirror) enqueue(key string, k *mark) {
 	}
 }
 
-// apply stores a key's reply from a batch. began and barriers are the time and the value of mirror.barriers when the
-// batch was sent. A key that has changed since then stays queued.
+// apply stores a key's reply from a batch, unless the read has failed or found a lease. began and barriers are the time
+// and the count of fences and flushes when the batch was sent. A key that has changed since then stays queued.
 func (m *mirror) apply(next *entry, reply *l2.Reply, began localcache.Instant, barriers int) {
 	if reply.State == l2.Unavailable || reply.State == l2.Leased {
 		m.park(next.key, reply)
@@ -255,7 +256,7 @@ func (m *mirror) park(key string, reply *l2.Reply) {
 		k.err = nil // not a failure: the key was just written, and its invalidation follows
 	} else if reply.State == l2.Leased {
 		k.leased, k.err, pause = true, ErrLeased, max(reply.TTL, retryPause)
-		if k.asOf == unknown { // there is no previous state
+		if k.asOf == unknown { // no earlier value can be served, so the key reads as ErrLeased
 			leased := m.newEntry(key)
 			leased.present, leased.err = true, m.unavailable(ErrLeased)
 			m.replace(m.table.find(key), leased)
@@ -267,8 +268,8 @@ func (m *mirror) park(key string, reply *l2.Reply) {
 	}
 }
 
-// expire processes the entries whose due time has passed. It queues a parked key for another read, marks a key that may
-// have expired, and removes a key that has certainly expired.
+// expire processes the entries whose due time has passed. It queues a key for another read after a failure or a lease,
+// marks a key that may have expired, and removes a key that has certainly expired.
 func (m *mirror) expire(now localcache.Instant) {
 	for len(m.schedule) > 0 && m.schedule[0].due <= now {
 		e := m.schedule[0]
@@ -298,8 +299,8 @@ func (m *mirror) plan(e *entry, due localcache.Instant) {
 	}
 }
 
-// overhead is what a key costs besides its entry: its share of the table and the schedule, or a mark and its place in
-// the queue.
+// overhead is the bytes that a key costs besides its entry: its share of the hash table and the expiry heap, or its
+// mark and queue slot while it waits to be read.
 const overhead = 64
 
 // replace exchanges the entry of a key, and tells the watchers. Either entry may be nil.

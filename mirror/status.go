@@ -52,7 +52,7 @@ func (m *mirror) currentStats() Stats {
 	if m.coverage.whole().asOf < notBefore {
 		ofAll = m.whyBehind()
 	}
-	if oldest <= m.failedAt { // the copy has not caught up with the failed read
+	if oldest <= m.failedAt { // report the last failed read until the whole copy is newer than that read
 		ofRead = m.failure
 	}
 	if oldest == unknown {

@@ -29,12 +29,12 @@ const (
 var errOtherVersion = errors.New("it is stored in another version: give the mirror and its writer the same Config.Version")
 
 // run keeps the copy in sync until ctx ends. It is the only goroutine that stores replies, so an older reply cannot
-// overwrite a newer one. It sends the outcome of the first scan to started. That scan uses the context first, so that
-// it belongs to the trace of New.
+// overwrite a newer one. It sends the outcome of the initial scan to started. Until then it uses the parameter first as
+// its context, so that the scan belongs to the trace of New.
 func (m *mirror) run(ctx, first context.Context, started chan<- error) {
 	defer close(m.done)
 	defer m.flying.Wait()
-	giveUp := localcache.Never // when New fails; counted from the first failure, which may come late
+	giveUp := localcache.Never // when New stops retrying: RemoteTimeout after the first failed scan
 	for current := first; ctx.Err() == nil; {
 		err := m.sync(current)
 		lasting := errors.Is(err, ErrTooLarge) || errors.Is(err, tracking.ErrNoTracking) || send.NeedsOperator(err)
@@ -68,9 +68,9 @@ func (m *mirror) sync(ctx context.Context) error {
 	changes, err := len(m.queue), m.stats.Err
 	m.mu.Unlock()
 	if changes > 0 {
-		_ = m.telemetry.Update(ctx, m.drain) // each key's error is recorded in its mark
+		_ = m.telemetry.Update(ctx, m.drain) // an error is stored with its key, which is read again
 	}
-	_ = m.checkLimit(ctx) // the next round tries again
+	_ = m.checkLimit(ctx) // the next call of sync tries again
 	if began := localcache.Now(); began >= m.resting {
 		err = m.restore(ctx, began)
 	}
@@ -94,7 +94,8 @@ func passes(err error) bool {
 	return errors.Is(err, errOvertaken) || errors.Is(err, errPartial) || errors.Is(err, errUncovered)
 }
 
-// restore scans the slots that are not covered, if there are any. After a failure it sets when to try again.
+// restore scans the slots that may have lost invalidations, if there are any. After a failure it sets when to try
+// again.
 func (m *mirror) restore(ctx context.Context, began localcache.Instant) (err error) {
 	var live, incomplete bool
 	look := func() { m.advance(); live, incomplete = m.coverage.live, m.coverage.incomplete() }
@@ -116,7 +117,7 @@ func (m *mirror) restore(ctx context.Context, began localcache.Instant) (err err
 	return err
 }
 
-// checkPlacement asks the mirror's primaries for slot moves, about once a heartbeat. Once a Compute has read the
+// checkPlacement asks the mirror's primaries for slot moves, about once a heartbeat. Once a derived value has read the
 // mirror, it asks all primaries, because the derived value depends on all of them.
 func (m *mirror) checkPlacement(ctx context.Context) error {
 	pool := m.node.Servers
@@ -135,8 +136,8 @@ func (m *mirror) fence(ctx context.Context) error {
 }
 
 // checkLimit discards a copy that exceeds Config.MaxBytes. The copy may still hold deleted keys beside the keys that
-// replace them. So checkLimit waits for outstanding invalidations (a fence), and counts only keys without a mark. Redis
-// has held all of those at the same time.
+// replace them. So checkLimit waits for outstanding invalidations (a fence), and counts only keys that are not marked
+// as changed. Redis has held all of those at the same time.
 func (m *mirror) checkLimit(ctx context.Context) error {
 	var suspect bool
 	look := func() {
