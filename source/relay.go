@@ -31,7 +31,8 @@ type Options struct {
 	Poll time.Duration
 
 	// DeliveryTimeout limits the delivery of a batch of up to 1,000 changes, during which a database transaction stays
-	// open. A prefix is deleted in steps of this length, outside any transaction. Default 5 s; from 10 ms to 1 minute.
+	// open. With a *nearcache.Client and the package postgres, a prefix is deleted in steps of this length, outside any
+	// transaction. Default 5 s; from 10 ms to 1 minute.
 	DeliveryTimeout time.Duration
 
 	// Logger gets a line when deliveries begin to fail, and one when they succeed again. Default slog.Default().
@@ -59,7 +60,7 @@ type Relay struct {
 	target  Target
 	options Options
 	member  *relay.Member // reports the relay's state to the client's Health and Stats
-	router  *router       // nil unless the target is a client and the outbox supports relay.Claim
+	router  *router       // nil unless the target is a client and the outbox can register prefixes
 	cancel  context.CancelFunc
 	ended   chan struct{}
 
@@ -102,7 +103,7 @@ const (
 // Stats are the counters and the state of one relay. The Health and Stats of its client have more details.
 type Stats struct {
 	Delivered uint64    // changes that were invalidated
-	Failures  uint64    // rounds that failed, in whole or in part
+	Failures  uint64    // batches and background steps that failed, in whole or in part
 	LastError error     // why the relay is failing; nil if it is not
 	LastRound time.Time // when the outbox was last read without an error
 }
@@ -138,8 +139,8 @@ func Start(outbox Outbox, target Target, options Options) (*Relay, error) {
 	return r, nil
 }
 
-// Close stops the relay, and waits for it until ctx ends. It then returns the error of ctx. Another relay may repeat a
-// delivery that Close has interrupted.
+// Close stops the relay, and waits until it has ended. If ctx ends first, Close returns an error that wraps the cause
+// of ctx. Another relay may repeat a delivery that Close has interrupted.
 func (r *Relay) Close(ctx context.Context) error {
 	r.cancel()
 	select {
@@ -157,8 +158,8 @@ func (r *Relay) Stats() Stats {
 	return r.stats
 }
 
-// round delivers one batch. It then waits for new changes if the outbox is empty, or pauses if the batch has failed
-// completely.
+// round delivers one batch. Unless more changes are ready, it then waits for new ones. After a failure without any
+// progress, it pauses instead.
 func (r *Relay) round(ctx context.Context) {
 	batch, err := r.take(ctx)
 	if ctx.Err() != nil {
@@ -225,7 +226,7 @@ func (r *Relay) take(ctx context.Context) (batch relay.Batch, err error) {
 	return relay.Batch{Delivered: delivered, Progress: taken > 0 && some, More: taken >= batchSize}, cmp.Or(err, ofTarget(failure))
 }
 
-// An attempt is the result of one round or step of an activity.
+// An attempt is the result of one delivery of a batch, or of one step of a background activity.
 type attempt struct {
 	delivered     int
 	reachedTarget bool
@@ -247,8 +248,8 @@ func (r *Relay) note(what activity, a attempt) {
 	})
 }
 
-// noteDeliveredUntil clears the target's errors from before until. The caller knows that some relay has delivered all
-// changes up to that time.
+// noteDeliveredUntil clears the failures to invalidate (targetError) from before until. The caller knows that some
+// relay has delivered all changes up to that time.
 func (r *Relay) noteDeliveredUntil(until time.Time) {
 	r.update(func() {
 		for what, err := range r.failing {

@@ -42,14 +42,14 @@ type router struct {
 	store  relay.Store
 	client relay.Client
 
-	claims     atomic.Pointer[[]relay.Claim] // as last registered
+	claims     atomic.Pointer[[]relay.Claim] // the client's prefixes, as last registered in the database
 	registered time.Time                     // zero before the first registration
 	sweepsDue  background.Signal
-	claimed    background.Signal // wakes housekeeping, because a new claim may cover changes that were set aside
+	claimed    background.Signal // wakes housekeeping: changes that were set aside may match a new prefix
 	running    sync.WaitGroup
 }
 
-// newRouter returns nil if the relay's outbox does not support claims.
+// newRouter returns nil if the relay's outbox cannot register the client's prefixes.
 func newRouter(r *Relay, client relay.Client) *router {
 	outbox, ok := r.outbox.(interface{ Routing() relay.Store })
 	if !ok {
@@ -58,8 +58,8 @@ func newRouter(r *Relay, client relay.Client) *router {
 	return &router{Relay: r, store: outbox.Routing(), client: client, sweepsDue: background.NewSignal(), claimed: background.NewSignal()}
 }
 
-// register writes the client's claims to the database, if they have changed or are due for renewal. The first success
-// starts the router's goroutines, which run until ctx ends.
+// register writes the client's key prefixes (claims) to the database, if they have changed or are due for renewal. The
+// first success starts the router's goroutines, which run until ctx ends.
 func (r *router) register(ctx context.Context) error {
 	claims := r.client.Claims()
 	if time.Since(r.registered) < relay.Renewal && slices.Equal(claims, *r.claims.Load()) {
@@ -86,9 +86,9 @@ func (r *router) register(ctx context.Context) error {
 	return nil
 }
 
-// lostPrefixes returns the prefixes of the claims whose cache the client has closed, even if it has reopened the cache.
-// A delivery under such a prefix may have missed that cache on the other nodes. It must be repeated after the next
-// registration.
+// lostPrefixes returns the registered prefixes (claims) whose cache the client has closed, even if it has reopened the
+// cache. A delivery under such a prefix may have missed that cache on the other nodes. It must be repeated after the
+// next registration.
 func (r *router) lostPrefixes(claims []relay.Claim) (lost []string) {
 	current := map[relay.Claim]bool{}
 	for _, claim := range r.client.Claims() {
@@ -217,7 +217,8 @@ func (r *router) monitor(ctx context.Context) {
 		pause := r.statusPause()
 		if err == nil {
 			r.member.SetStatus(status)
-			// status.Oldest may be too late by the duration of the query.
+			// All changes before the oldest pending one have been delivered. status.Oldest may be too late by the
+			// duration of the query, so subtract that.
 			r.noteDeliveredUntil(cmp.Or(status.Oldest, began).Add(-time.Since(began)))
 			pause = max(pause, min(statusIdleFactor*time.Since(began), queryTimeout))
 		}
