@@ -62,7 +62,7 @@ type cursor struct {
 	writers     map[string]int64 // transactions open at the last check, each with an ID below all its rows
 	due         spans            // IDs that the relay has yet to read
 	locked      []span           // rows that another transaction had locked; due again at the next check
-	postponed   span             // rows behind earlier rows (see order.go); due again once no lower ID is due
+	postponed   span             // rows that wait for earlier rows (see order.go); due once no lower ID is due
 	failed      failures
 	hidden      map[int64]bool // recent rows that polls skip, because they have failed or are postponed
 
@@ -79,8 +79,9 @@ func (c *cursor) needsCheck(incarnation, last int64) bool {
 	return last-c.checked > recentIDs || waits && time.Since(c.checkedAt) >= checkPause
 }
 
-// check marks as due the IDs since the last check, and the IDs of the transactions that have ended. The caller must
-// read last before open, or it could miss a transaction that starts in between.
+// check marks as due for reading the IDs since the last check, and the IDs that transactions which have ended since may
+// have used. last is the queue's last ID, and open lists the open transactions. The caller must read last before open,
+// or it could miss a transaction that starts in between.
 func (c *cursor) check(last int64, open []writer) {
 	if len(c.due.list) == 0 || c.due.list[0].after >= c.postponed.after {
 		c.due.add(c.postponed)
@@ -95,7 +96,7 @@ func (c *cursor) check(last int64, open []writer) {
 		switch after, known := c.writers[w.Name]; {
 		case known:
 			writers[w.Name] = after
-		case w.Prepared: // PREPARE TRANSACTION renames a transaction, so it may be any earlier writer
+		case w.Prepared: // PREPARE TRANSACTION renames a transaction, so assume that it is the oldest known one
 			writers[w.Name] = lowest
 		default:
 			writers[w.Name] = c.checked
@@ -128,7 +129,8 @@ func (c *cursor) fail(id int64) {
 	c.hidden[id] = true
 }
 
-// hide removes the hidden rows from a queue's recent ones, and forgets the IDs that are no longer recent.
+// hide removes the failed and postponed rows from a queue's newest IDs, so that a poll does not take them again. It
+// forgets the hidden IDs that are no longer among the newest.
 func (c *cursor) hide(recent []int64) []int64 {
 	known := c.hidden
 	c.hidden = map[int64]bool{}
@@ -155,7 +157,8 @@ func (c *cursor) backlog(last int64, waiting []span, open []writer) (backlog spa
 	return backlog
 }
 
-// audit marks all IDs as due once per auditPause, so that a row that the cursor has missed is still delivered.
+// audit makes the relay read the whole queue again once per auditPause, so that a row that the cursor has missed is
+// still delivered.
 func (c *cursor) audit() {
 	if time.Since(c.auditedAt) >= auditPause {
 		c.due.add(span{0, c.checked})

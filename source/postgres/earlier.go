@@ -18,7 +18,7 @@ import (
 // that commits late has lower IDs, and waits up to this long.
 const rescanPause = time.Second
 
-// A position is how far a relay has read an outbox of format 2.
+// A position is how far a relay has read the outbox of an earlier release's schema (format 2).
 type position struct {
 	afterID int64     // the next batch begins after this ID
 	scanned time.Time // when a batch last began at the start of the outbox
@@ -42,7 +42,7 @@ func (o *Outbox) removeFromEarlier(ctx context.Context, tx pgx.Tx, limit int) ([
 	return changes, err
 }
 
-// readFormat2 is Outbox.read for a schema of format 2 and a relay with claims.
+// readFormat2 is Outbox.read for an earlier release's schema (format 2), and a relay that has registered prefixes.
 func (s *store) readFormat2(ctx context.Context, limit int, use func(pgx.Tx, *haul) error) (h haul, err error) {
 	p := &s.format2
 	after := p.afterID

@@ -13,8 +13,8 @@ import (
 // expiryPause is the pause between two passes over the queues whose rows expire.
 const expiryPause = time.Minute
 
-// A housekeeper is the state that Housekeep keeps between calls. The database itself tracks the return of unclaimed
-// changes to the outbox.
+// A housekeeper is the state that Housekeep keeps between calls. It has no position for moving changes back into the
+// outbox after their prefix is registered, because the database tracks that itself.
 type housekeeper struct {
 	returning, expiring pace
 
@@ -25,8 +25,8 @@ type housekeeper struct {
 
 var _ relay.Housekeeper = (*store)(nil)
 
-// Housekeep does one step of each background task: it moves changes that a new claim covers back into the outbox, and
-// it deletes expired rows.
+// Housekeep does one step of each background task. It deletes expired rows. And if changes were set aside because no
+// client had registered their prefix, it moves them back into the outbox once a client has.
 func (s *store) Housekeep(ctx context.Context) (more bool, err error) {
 	if s.format.Load() < steppedFormat {
 		return false, nil // earlier schemas do both tasks while a relay registers
@@ -57,7 +57,8 @@ func (s *store) expire(ctx context.Context, h *housekeeper) error {
 		if step.Count > 0 {
 			var deleted int
 			err = tx.QueryRow(ctx, `SELECT `+s.schema+`.relay_expire($1, $2)`, unprepared, queue, step.IDs).Scan(&deleted)
-			// If no unclaimed change of this step has expired, the later ones are too new as well.
+			// allUnclaimed has the changes that no client's prefix matches, oldest first. If none of this step has
+			// expired, the later ones are too new as well.
 			step.IsLast = step.IsLast || queue == allUnclaimed && deleted == 0
 		}
 		if err == nil && step.IsLast && len(h.queues) == 1 {

@@ -12,11 +12,12 @@ type fate uint8
 
 const (
 	removed   fate = iota
-	retried        // its key has failed, or follows a failed key or an unfinished prefix deletion
+	retried        // its invalidation failed, or it follows a failed key or an unfinished prefix deletion
 	postponed      // it may have been delivered before earlier rows of its transaction
 )
 
-// A rowID identifies a row among those of both queues.
+// A rowID identifies a row in either of a relay's two queues: the outbox, or the keys that other relays have handed
+// over.
 type rowID struct {
 	cursor int
 	id     int64
@@ -30,7 +31,8 @@ func (r *reader) fatesOf(h *haul, failed map[string]bool) map[rowID]fate {
 		claim int64
 	}
 	fates, isRetry := map[rowID]fate{}, h.retry != nil
-	// If several rows have the same failed key and no order to keep, only the oldest stays.
+	// If several rows have the same failed key, one retry is enough, so only the oldest stays. That applies only to
+	// transactions whose keys all have one prefix, and so need no order.
 	oldest := map[target]change{}
 	for _, transaction := range transactionsOf(h.rows) {
 		isAlone := !slices.ContainsFunc(transaction, func(c change) bool {
@@ -66,9 +68,9 @@ func (r *reader) fatesOf(h *haul, failed map[string]bool) map[rowID]fate {
 	return fates
 }
 
-// keep undoes the deletion of the rows that must stay in their queues. Afterwards, h.rows has only the rows that are
-// deleted for good. keep returns the changes to pass to settle. Those include a staying row after its first delivery,
-// so that other services get it too.
+// keep undoes the deletion of the rows that must stay in their queues for another delivery. Afterwards, h.rows has only
+// the rows that are deleted for good. keep returns the changes to pass to settle, which hands keys over to other
+// services' relays. Those include a staying row after its first delivery, so that other services need not wait.
 func (s *store) keep(ctx context.Context, tx pgx.Tx, h *haul, failed map[string]bool) ([]change, error) {
 	fates := s.routed.fatesOf(h, failed)
 	if len(fates) == 0 {
@@ -93,7 +95,7 @@ func (s *store) keep(ctx context.Context, tx pgx.Tx, h *haul, failed map[string]
 		if err != nil {
 			return nil, err
 		}
-		h.kept[i] = append(h.kept[i], left...) // another relay has locked these meanwhile, and may fail
+		h.kept[i] = append(h.kept[i], left...) // another relay locked these after the rollback, and may fail
 		for _, id := range left {
 			fates[rowID{i, id}] = retried
 		}

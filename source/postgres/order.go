@@ -38,7 +38,7 @@ type place struct {
 type change struct {
 	row
 	origin       origin
-	family       string // the key's longest prefix that a claim or template has; a family is sent together
+	family       string // the key's longest registered or watched prefix; keys that share it need no order
 	early        bool
 	followsSweep bool
 }
@@ -87,8 +87,8 @@ func (o *Outbox) takeInOrder(
 	return blocked, locked, err
 }
 
-// placesOf finds out, for each row, whether earlier rows of its transaction still wait. isCertain is false if the
-// backlog was too long to search completely.
+// placesOf finds out, for each row, whether earlier rows of its transaction still wait for delivery. isCertain is false
+// if there were too many pending lower IDs to search them all.
 func (o *Outbox) placesOf(
 	ctx context.Context, tx pgx.Tx, r *reader, i int, ids []int64, h *haul,
 ) (places []place, isCertain bool, err error) {

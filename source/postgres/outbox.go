@@ -24,7 +24,7 @@ const unprepared = pgx.QueryExecModeExec
 // The formats of the schema that relays tell apart. Install creates the last one.
 const (
 	steppedFormat = 3 // queues are read in bounded steps
-	orderedFormat = 4 // transactions keep their order, and relays share the check of tables
+	orderedFormat = 4 // transactions keep their order, and relays share the check of watched tables
 )
 
 // The SQLSTATEs of a standby: for a write, and for any access to an unlogged table.
@@ -33,8 +33,9 @@ const (
 	featureNotSupported = "0A000"
 )
 
-// withDeadline begins a transaction that the server ends if this process hangs past the deadline of ctx. Its isolation level overrides
-// the database's default, because the schema's functions need each statement to see the latest commits.
+// withDeadline returns the options for a transaction that the server ends if this process hangs past the deadline of
+// ctx, if there is one. The isolation level overrides the database's default, because the schema's functions need each
+// statement to see the latest commits.
 func withDeadline(ctx context.Context) pgx.TxOptions {
 	begin := `BEGIN ISOLATION LEVEL READ COMMITTED`
 	if deadline, ok := ctx.Deadline(); ok {
@@ -54,19 +55,19 @@ type Outbox struct {
 	pool   *pgxpool.Pool
 	schema string
 	id     string                  // identifies this relay in the leases for polling and prefix deletions
-	held   atomic.Pointer[[]int64] // the IDs of the prefixes that the relay has claimed; nil before that
+	held   atomic.Pointer[[]int64] // the IDs of the prefixes that the relay has registered; nil before that
 
 	format    atomic.Int32 // of the schema; 0 until it is known
 	sweepSeen atomic.Bool  // Status has found a prefix deletion that polls may not see
 
-	conn     *pgx.Conn          // the relay's own, while it polls or has a backlog; otherwise nil
+	conn     *pgx.Conn          // the relay's own connection, while it polls or has a backlog; otherwise nil
 	isPoller bool               // this relay is the one that polls for its service: see Wait
 	pause    background.Backoff // before the next poll
-	plain    *reader            // the position of Take, for a relay without claims
-	routed   *reader            // the position of a relay with claims
+	plain    *reader            // the read position of a relay that registers no prefixes: see Take
+	routed   *reader            // the read position of a relay that has registered prefixes
 
-	electedAt  time.Time // see electAndLook
-	followedAt time.Time // see followPool
+	electedAt  time.Time // when the relay last tried to take or renew the poller's lease
+	followedAt time.Time // when conn's database was last compared with the pool's: see followPool
 }
 
 var _ source.Outbox = (*Outbox)(nil)
@@ -141,8 +142,8 @@ func (o *Outbox) Take(ctx context.Context, limit int, deliver func(context.Conte
 	return taken, delivered, nil
 }
 
-// changesOf converts rows to changes. It returns each prefix once, because a TRUNCATE appears both as a prefix deletion
-// and as an unclaimed change.
+// changesOf converts rows to changes. It returns each prefix once, because a TRUNCATE can have a row in two queues: the
+// prefix deletions, and the changes that no client's prefix matches.
 func changesOf(rows []change) []source.Change {
 	changes := make([]source.Change, 0, len(rows))
 	seen := map[string]bool{}

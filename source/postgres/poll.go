@@ -75,8 +75,8 @@ func (o *Outbox) poll(ctx context.Context, lease time.Duration) (hasWork bool, e
 	return hasWork, nil
 }
 
-// electAndLook is poll for a schema of steppedFormat or later. A poller renews its lease only after an eighth of the
-// lease has passed.
+// electAndLook is poll for a schema of steppedFormat or later. It tries to become or stay the service's polling relay,
+// and if it is, looks for rows. A poller renews its lease only after an eighth of the lease has passed.
 func (o *Outbox) electAndLook(ctx context.Context, conn *pgx.Conn, lease time.Duration) (hasWork bool, err error) {
 	holdsLease := o.isPoller && conn == o.conn && time.Since(o.electedAt) < lease/8
 	if !holdsLease {

@@ -18,19 +18,19 @@ const stepsPerBatch = 4
 // savepoint is set before a transaction deletes its first rows, so that the deletion of failed rows can be undone.
 const savepoint = "removing"
 
-// errOtherDatabase means that the relay must register again. After a restore or a switch to another database, the IDs
-// of its claims may belong to another service.
+// errOtherDatabase means that the relay must register its prefixes again. After a restore or a switch to another
+// database, the IDs that it got for those prefixes may belong to another service.
 var errOtherDatabase = errors.New("the database is not the one that has the relay's claims: point all connections of the pool at one primary")
 
 // A reader is a relay's position in the queues that it delivers.
 type reader struct {
-	queues  []string  // the first two have a cursor; a third is dueSweeps
+	queues  []string  // the first two hold changes; a third, if any, holds prefix deletions
 	cursors [2]cursor // for queues[0] and queues[1]
 	first   int       // the queue that the next batch reads first; they alternate
 	pace    pace
 	more    bool // the last batch has left something to read at once
 
-	claimedIn int64 // identifies the database in which the claims were last registered
+	claimedIn int64 // identifies the database in which the relay last registered its prefixes
 
 	wasRetry   bool // the last batch was a retry; retries alternate with other batches
 	retried    int  // the queue of the last retry
@@ -51,7 +51,7 @@ type row struct {
 	Key       string
 	Prefix    bool
 	Announced int64 // in microseconds of Unix time
-	Claim     int64 // for a key that another relay has handed over, the claim that needs it; else 0
+	Claim     int64 // for a key that another relay has handed over, its registered prefix's ID; else 0
 	Claimed   bool
 	Own       bool
 }
@@ -82,7 +82,8 @@ func (o *Outbox) writers(ctx context.Context, db querier, queue string) ([]write
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[writer])
 }
 
-// look returns the newest rows of the reader's queues, and brings the cursors up to date.
+// look returns the newest rows of the reader's queues, without failed and postponed rows. It also tells the cursors
+// which transactions have ended, if that check is due.
 func (o *Outbox) look(ctx context.Context, db querier, r *reader) ([]sight, error) {
 	sights, err := o.sights(ctx, db, r.queues)
 	if err != nil {
@@ -108,14 +109,14 @@ type haul struct {
 	sweeps  bool // a prefix deletion waits for this relay
 	more    bool // the next transaction may find more at once
 	skipped bool // a step has advanced through IDs without finding rows
-	shrunk  bool // the transaction timed out, and the next one is smaller
+	shrunk  bool // the transaction timed out, so the next one takes fewer rows
 
 	hasSavepoint bool
 
 	due       [2]spans // the cursors' new state, applied after the commit
 	locked    [2][]span
 	postponed [2]span
-	early     [2][]int64 // rows to deliver again after the backlog
+	early     [2][]int64 // rows delivered ahead of unread older rows, to deliver again after those
 	kept      [2][]int64 // rows to retry
 	retry     *retry     // nil unless the batch retries failed rows
 }
@@ -205,7 +206,8 @@ func (o *Outbox) fill(ctx context.Context, tx pgx.Tx, r *reader, h *haul, limit 
 				h.locked[i] = append(h.locked[i], spanOf(locked))
 			}
 			h.postponed[i] = h.postponed[i].with(spanOf(blocked))
-			// All rows are blocked, which suggests a bulk write. Postpone the rest of the span unread.
+			// All rows wait for earlier rows of their transactions, which suggests a bulk write. Postpone the rest of
+			// the ID range without reading it.
 			if !step.IsLast && step.Count > 0 && len(blocked) == step.Count {
 				rest := span{step.Reached, s.last}
 				due.advance(rest, rest.last)

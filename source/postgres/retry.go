@@ -21,8 +21,8 @@ type failures struct {
 	pass spans          // the IDs that the current pass has yet to retry
 	next map[int64]span // the IDs for the next pass, by block
 
-	// ofNext and ofPass hold the transactions of the rows in next and in pass. A pass goes in ascending order, so a
-	// retried row can only have unfinished predecessors in ofNext.
+	// ofNext and ofPass describe the transactions that have rows in next and in pass. A pass goes in ascending order.
+	// So when a row is retried, the earlier rows of its transaction that still fail are all in ofNext.
 	ofNext, ofPass map[origin]unfinished
 }
 
@@ -34,8 +34,8 @@ const mostUnfinished = 1 << 16
 type unfinished struct {
 	first   int64 // the lowest ID
 	family  string
-	isMixed bool // the rows have several key families, or unknown ones
-	isTried bool // a delivery was attempted; false if the rows were only blocked
+	isMixed bool // the rows' keys have several prefixes (see change.family), or unknown ones
+	isTried bool // a delivery was attempted; false if the rows only waited for earlier rows
 }
 
 func (f *failures) noteUnfinished(of origin, u unfinished) {
@@ -68,8 +68,8 @@ func (f *failures) hasFailed(of origin, isRetry bool) bool {
 	return f.has(of, isRetry, func(u unfinished) bool { return u.isTried })
 }
 
-// precede reports whether an earlier row of c's transaction, of another key family, waits for a retry. c must then be
-// delivered again after that row.
+// precede reports whether an earlier row of c's transaction, with another key prefix, waits for a retry. c must then be
+// delivered again after that row, or a loader could rebuild c's item from that row's stale item.
 func (f *failures) precede(c change, isRetry bool) bool {
 	return f.has(c.origin, isRetry, func(u unfinished) bool {
 		return u.first < c.ID && (u.isMixed || u.family != c.family)
@@ -152,8 +152,8 @@ func (r *reader) noteFailures(h *haul, took time.Duration) {
 // isStuck reports whether all rows of the batch stay in the queues for a retry.
 func (h *haul) isStuck() bool { return len(h.rows) == 0 && len(h.kept[0])+len(h.kept[1]) > 0 }
 
-// cursor returns the index of a row's queue, for a relay with claims: 0 for the outbox, and 1 for keys that another
-// relay has handed over.
+// cursor returns the index of a row's queue, for a relay that has registered prefixes: 0 for the outbox, and 1 for keys
+// that another relay has handed over.
 func (r row) cursor() int {
 	if r.Claim != 0 {
 		return 1

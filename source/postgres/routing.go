@@ -18,7 +18,8 @@ import (
 // Routing returns the interface through which [source.Start] registers prefixes and delivers. Programs do not call it.
 func (o *Outbox) Routing() relay.Store { return &store{Outbox: o} }
 
-// A store implements relay.Store with the SQL functions whose names begin with relay_. Each group of fields belongs to one goroutine.
+// A store implements relay.Store with the SQL functions whose names begin with relay_. Each group of fields belongs to
+// one goroutine.
 type store struct {
 	*Outbox
 	format2    position
@@ -78,7 +79,8 @@ func (s *store) Register(ctx context.Context, claims []relay.Claim) error {
 		return relay.ErrOldSchema
 	}
 	if !slices.Equal(held, s.claims()) {
-		// Reread the keys that other relays have handed over, because the cursor has skipped those of new claims.
+		// The registered prefixes have changed. Reread the keys that other relays have handed over, because the cursor
+		// has skipped those under the new prefixes.
 		s.routed.cursors[1] = cursor{}
 	}
 	s.held.Store(&held)
@@ -118,8 +120,8 @@ func (s *store) Take(ctx context.Context, limit int, deliver deliverFunc) (batch
 		return relay.Batch{Progress: h.shrunk, More: h.shrunk}, err
 	}
 	batch.Progress, batch.More, batch.Sweeps = batch.Progress || h.skipped, h.more, s.sweepSeen.Swap(false) || h.sweeps
-	// Go back to Wait, which lets only the polling relay continue. Otherwise all relays would retry during a Redis
-	// outage, and multiply the database's load.
+	// Every row of the batch awaits a retry. Report no more work, so that the relay calls Wait, which lets only the
+	// polling relay continue. Otherwise all relays would retry during a Redis outage, and multiply the database's load.
 	if h.isStuck() {
 		batch.Progress, batch.More = true, false
 	}
@@ -127,8 +129,8 @@ func (s *store) Take(ctx context.Context, limit int, deliver deliverFunc) (batch
 	return batch, nil
 }
 
-// settle reports the outcome of each row to the database, which sets unclaimed keys aside and hands keys over to other
-// services' relays.
+// settle reports the outcome of each row to the database. The database sets aside the keys that match no registered
+// prefix, and hands keys over to other services' relays.
 func (s *store) settle(ctx context.Context, tx pgx.Tx, rows []change, failed map[string]bool) (batch relay.Batch, err error) {
 	if len(rows) == 0 {
 		return batch, nil

@@ -8,8 +8,8 @@ import (
 // mostStages limits how many consecutive round trips to Redis one batch takes.
 const mostStages = 16
 
-// A deliverFunc invalidates the keys of this relay's claims and of other services' claims, and returns the keys that
-// have failed.
+// A deliverFunc invalidates keys, and returns those that have failed. own has the keys under this relay's registered
+// prefixes, and foreign those under other services' prefixes.
 type deliverFunc = func(ctx context.Context, own, foreign []string) (failed []string)
 
 // deliverInStages invalidates a batch in consecutive calls that keep each transaction's order, and returns the keys
@@ -35,9 +35,9 @@ func stagesOf(changes []change) (stages [][]change) {
 	for _, transaction := range transactionsOf(changes) {
 		runs, families := runsOf(transaction)
 		if len(runs) > mostStages {
-			// Row triggers alternate between the families for each row, which would need too many stages. Instead, all
-			// keys are sent once for each family. Each repetition corrects one more level of loaders that read other
-			// caches.
+			// Row triggers alternate between key prefixes for each row, which would need too many stages. Instead, all
+			// of the transaction's keys are sent once for each prefix. If a loader has meanwhile rebuilt an item from
+			// another cache's stale item, the next repetition deletes the rebuilt item again.
 			runs = slices.Repeat([][]change{transaction}, min(families, mostStages))
 		}
 		for n, run := range runs {
@@ -78,8 +78,8 @@ func runsOf(transaction []change) (runs [][]change, families int) {
 	return runs, len(seen)
 }
 
-// keysOf returns the distinct keys to invalidate: those under this relay's claims, and those under other services'
-// claims.
+// keysOf returns the distinct keys to invalidate: those under this relay's registered prefixes, and those under other
+// services' prefixes.
 func keysOf(changes []change) (own, foreign []string) {
 	seen := make(map[string]bool, len(changes))
 	for _, c := range changes {

@@ -11,14 +11,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
-// mostUnclaimed is the count at which Status stops counting changes that no client has claimed.
+// mostUnclaimed is the count at which Status stops counting the changes that match no client's registered prefix.
 const mostUnclaimed = 10_000
 
 // A monitor is the state that Status keeps between calls.
 type monitor struct {
 	pace   pace
 	floors map[string]int64 // for each queue, an ID up to which it was empty, so scans can start there
-	since  time.Time        // when floors was reset; until the next reset, rows below a floor are missed
+	since  time.Time        // when floors was reset; a row that commits below its floor is missed until the next
 }
 
 // A head describes the first rows of a queue.
