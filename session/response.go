@@ -15,7 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/wrote"
 )
 
-// maxHeld is the longest body that a response holds back. net/http buffers about as much, so the user waits no longer.
+// maxHeld is the longest body that a response holds back. net/http buffers about as much, so holding it adds no delay.
 const maxHeld = 4 << 10
 
 // A response is an http.ResponseWriter that holds back the header and the start of the body, until it knows which token
@@ -25,7 +25,7 @@ type response struct {
 	guard   *Guard
 	ctx     context.Context
 	request request
-	renews  bool // the request carries a long token, which a short token must not replace
+	renews  bool // the request's token is a long one (Guard.long), which a short one must not replace
 
 	begun    bool        // the handler has called WriteHeader or Write while output was held back
 	header   http.Header // a copy of the header at that call
@@ -35,7 +35,7 @@ type response struct {
 	released bool  // nothing is held, and all calls pass through
 	hasToken bool
 
-	covered time.Time // the token that was sent covers writes until this time
+	covered time.Time // the token that was sent makes the user's requests fence until this time
 	ended   bool      // the user has the whole response, or is about to get it
 }
 
@@ -120,7 +120,7 @@ func (r *response) release(last bool) (err error) {
 	clear(header)
 	maps.Copy(header, r.header)
 	if _, replaces := late["Set-Cookie"]; replaces {
-		r.offerToken(r.ended, header, late) // also in late, because an outer writer may read the header later
+		r.offerToken(r.ended, header, late) // late is restored below, and would otherwise drop the token's cookie
 	} else {
 		r.offerToken(r.ended, header)
 	}
@@ -152,8 +152,9 @@ func changes(before, after http.Header) http.Header {
 	return changed
 }
 
-// offerToken adds a token to the headers if the request has written to the cache. last means that the handler cannot
-// write again before the response ends, so the short token is enough.
+// offerToken adds a token to the headers if the request has written to the cache, and no token was added yet. last
+// means that the handler cannot write again before the response ends. The short token is then enough, unless the
+// request came with a long one.
 func (r *response) offerToken(last bool, headers ...http.Header) {
 	if r.hasToken || !wrote.Any(r.ctx) {
 		return
@@ -168,8 +169,8 @@ func (r *response) offerToken(last bool, headers ...http.Header) {
 	}
 }
 
-// end delays the end of the response until other nodes see the request's writes, unless a token covers them. Call it
-// before the last byte is sent.
+// end delays the end of the response until other nodes see the request's writes. It does not wait if the response has a
+// token that lasts long enough. Call it before the last byte is sent.
 func (r *response) end() {
 	if !r.ended {
 		r.awaitBound()
@@ -178,7 +179,7 @@ func (r *response) end() {
 }
 
 // awaitBound waits for MaxStaleness, after which every node sees the request's writes. It does not wait if there were
-// no writes, or if a token covers them.
+// no writes, or if the token in the header still makes the user's next request fence.
 func (r *response) awaitBound() {
 	if wrote.Any(r.ctx) && !time.Now().Before(r.covered) {
 		_ = r.FlushError()                                          // only the end of the response must wait
@@ -233,7 +234,7 @@ func (r *response) ReadFrom(source io.Reader) (int64, error) {
 	if err != nil || start <= maxHeld {
 		return start, err
 	}
-	if r.left > 0 && !r.ended { // the copy may send the last byte, so wait first
+	if r.left > 0 && !r.ended { // the copy may send the last byte, so first wait until other nodes see the writes
 		r.awaitBound()
 	}
 	rest, err := io.Copy(r.ResponseWriter, source)

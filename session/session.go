@@ -100,8 +100,8 @@ type Options struct {
 type Guard struct {
 	options Options
 	bound   time.Duration // the longest MaxStaleness of the clients
-	short   token         // for a response whose handler has finished
-	long    token         // for a response whose handler may write after the header is sent
+	short   token         // lasts MaxStaleness; for a response whose handler has finished
+	long    token         // lasts streamTime longer; for a handler that may write after the header is sent
 }
 
 // A token tells the user's HTTP client for how many milliseconds to send it back. Requests with a token wait for a
@@ -116,8 +116,8 @@ type token struct {
 // cookie.
 const longSuffix = "_long"
 
-// streamTime is how much longer the long token lasts. A response that ends later after its header must wait for
-// MaxStaleness.
+// streamTime is how much longer the token lasts if it is sent while the handler may still write. If a response that
+// wrote ends more than streamTime after its header, its end is delayed by MaxStaleness instead.
 const streamTime = time.Minute
 
 // New returns a Guard, or an error that names the invalid option.

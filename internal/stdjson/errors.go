@@ -75,7 +75,8 @@ func redactMismatch(t reflect.Type, text string, e *json.UnmarshalTypeError) str
 	return strings.ReplaceAll(text, e.Error(), redacted.Error())
 }
 
-// FieldPath returns the struct fields that lead to a mismatch in a value of the type t, which is nil if it is unknown.
+// FieldPath returns the struct fields that lead to the JSON type mismatch e. t is the type of the decoded value, or nil
+// if the caller does not know it.
 //
 // In Go 1.27, the error's own path also has map keys and indexes, which are cached data. So FieldPath takes every name
 // from t.
