@@ -83,8 +83,9 @@ type followKey struct {
 }
 
 // StartFollow starts the span "wait {cache}", for a reader that waits for another reader's fetch or load of the same
-// item. The span has nearcache.scope, and links to leaders: the spans of the readers that do the work. Invalid leaders
-// are skipped. No metric records the wait, because nearcache.load.duration already measures the load.
+// item. The wait has a span only if ctx has one. The span has nearcache.scope, and links to leaders: the spans of the
+// readers that do the work. Invalid leaders are skipped. No metric records the wait, because nearcache.load.duration
+// already measures the load.
 func (t *Telemetry) StartFollow(ctx context.Context, cache string, scope Scope, leaders ...trace.SpanContext) (context.Context, Follow) {
 	s := t.follows.get(followKey{cache, scope}, t.followSeries)
 	f := Follow{t.beginBefore(ctx, t.audienceWithin(ctx), s, nil, withLinks(s.spanStart, leaders))}

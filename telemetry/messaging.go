@@ -109,7 +109,8 @@ func (t *Telemetry) StartProcess(
 		ctx = t.propagator.Extract(ctx, propagation.MapCarrier(headers))
 		if publisher := trace.SpanContextFromContext(ctx); publisher.IsRemote() && !t.processAsChild {
 			options = withLinks(options, []trace.SpanContext{publisher})
-			a.silent = a.silent || !publisher.IsSampled() // or each node would sample an unsampled message anew
+			// Start no span for a message that its publisher did not sample. Each node would otherwise sample it anew.
+			a.silent = a.silent || !publisher.IsSampled()
 		}
 	}
 	p := Process{operation: t.beginBefore(ctx, a, s, t.instruments.processDuration, options), t: t}

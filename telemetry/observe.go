@@ -40,13 +40,13 @@ type CacheSnapshot struct {
 	Coalesced             Coalesced
 	Verification          Verification
 
-	Unstored    int64 // nearcache.load.unstored
+	Unstored    int64 // nearcache.load.unstored: loaded values that Redis did not store
 	Undecodable int64 // nearcache.value.undecodable
 	Oversized   int64 // nearcache.value.oversized
-	FailSafe    int64 // nearcache.failsafe.served
-	Abandoned   int64 // nearcache.load.abandoned
-	Stuck       int64 // nearcache.load.stuck
-	Queued      int64 // nearcache.load.queue.length
+	FailSafe    int64 // nearcache.failsafe.served: reads answered with the last good value
+	Abandoned   int64 // nearcache.load.abandoned: loader calls that outlasted their timeout
+	Stuck       int64 // nearcache.load.stuck: abandoned loader calls that still run
+	Queued      int64 // nearcache.load.queue.length: calls that wait for the limit of concurrent loads
 	Shadow      Shadow
 }
 
@@ -68,11 +68,11 @@ type StoreSnapshot struct {
 	FillsRejected FillsRejected // nearcache.fills.rejected
 }
 
-// Evictions counts entries by why they left L1, or never entered it (nearcache.reason).
+// Evictions counts entries by why they left L1 (nearcache.reason).
 type Evictions struct {
 	Capacity int64 // evicted to stay within MaxBytes
 	Expired  int64
-	Rejected int64 // never stored, because L1's admission policy preferred the existing entries
+	Rejected int64 // dropped soon after the fill, because L1's admission policy preferred the existing entries
 }
 
 // Invalidations counts invalidations of single keys by where they came from (nearcache.source).
@@ -92,7 +92,7 @@ type Effects struct {
 type FillsRejected struct {
 	Invalidated int64 // the key was invalidated during the fetch
 	Epoch       int64 // the tracking connection was lost, or L1 was cleared, during the fetch
-	Capacity    int64 // L1 had no room for the value
+	Capacity    int64 // the value was too large for L1
 }
 
 // Flushes counts how often L1 was cleared, by nearcache.reason.
@@ -141,16 +141,16 @@ type Refusal struct {
 type Undelivered struct {
 	Waiting int64         // nearcache.undelivered.count
 	Age     time.Duration // nearcache.undelivered.age: of the oldest pending invalidation, or 0
-	Lost    int64         // nearcache.undelivered.lost
+	Lost    int64         // nearcache.undelivered.lost: dropped because too many were pending
 }
 
 // Source is the state of the relays, which turn a database's changes into invalidations (see package source).
 type Source struct {
 	Relays    int64         // the number of running relays; if 0, the other fields are not reported
 	Age       time.Duration // nearcache.source.age: of the oldest change that no relay has delivered, or 0
-	Failures  int64         // nearcache.source.failures
-	Unclaimed int64         // nearcache.source.unclaimed
-	Problems  int64         // nearcache.source.problems
+	Failures  int64         // nearcache.source.failures: failed attempts to deliver changes
+	Unclaimed int64         // nearcache.source.unclaimed: changes of keys that belong to no known cache
+	Problems  int64         // nearcache.source.problems: such as watched tables with missing triggers
 }
 
 // LinkSnapshot is the state of one tracking connection, or of the subscription to a bus.

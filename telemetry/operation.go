@@ -90,9 +90,9 @@ func (t *Telemetry) audience() audience {
 	return audience{provider, t.silence.holds(provider)}
 }
 
-// audienceWithin is audience for a step of a request, such as a Redis command. A step gets a span only if ctx has one.
-// Otherwise shared and background work would start its own traces, and escape the sampling of the requests that cause
-// it.
+// audienceWithin decides whether a step of a request, such as a Redis command, needs a span. A step gets a span only if
+// ctx has one. Otherwise shared and background work would start its own traces, and escape the sampling of the requests
+// that cause it.
 func (t *Telemetry) audienceWithin(ctx context.Context) audience {
 	a := t.audience()
 	a.silent = a.silent || !trace.SpanContextFromContext(ctx).IsValid()
@@ -105,8 +105,8 @@ func (t *Telemetry) Sampled(ctx context.Context) bool {
 }
 
 // beginBefore starts an operation: its span, unless a.silent is set, and its timer, if the histogram is enabled. Unlike
-// begin, it takes the audience from the caller. So hot paths can check the audience first, and skip the lookup of the
-// series.
+// begin, it lets the caller decide whether a span is needed. So hot paths can decide that first, and skip the lookup of
+// the series.
 func (t *Telemetry) beginBefore(
 	ctx context.Context, a audience, s *series, histogram metric.Float64Histogram, options []trace.SpanStartOption,
 ) operation {
@@ -114,7 +114,7 @@ func (t *Telemetry) beginBefore(
 	if !a.silent {
 		o.ctx, o.span = t.tracer.Start(ctx, s.spanName, options...)
 		declined := !o.span.SpanContext().IsValid() && (t.hasProvider || !isPlaceholder(a.provider))
-		if !declined { // a real provider may skip one span and record the next, so that proves nothing
+		if !declined { // a real provider may skip one span and record the next, so do not conclude that tracing is off
 			t.silence.learn(a.provider, o.span)
 		}
 	}
