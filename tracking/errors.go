@@ -23,7 +23,7 @@ var (
 	// unnoticed.
 	ErrClusterNode = errs.Sentinel("tracking: the server is a node of a cluster")
 
-	// ErrCredentials means that the server refused the user name and password.
+	// ErrCredentials means that the server refused the user name and password, or that AuthCredentialsFn failed.
 	ErrCredentials = errs.Sentinel("tracking: the server refused the credentials")
 
 	// ErrLinkDown means that there is no tracking connection at the moment: the server is unreachable, does not reply,

@@ -15,10 +15,11 @@ import (
 // busyRetryDelay is the delay before a retry on a busy server, unless the heartbeat interval is shorter.
 const busyRetryDelay = 20 * time.Millisecond
 
-// A heartbeat records one periodic round trip, with the change counter and the position that were known before it was
-// sent. The reply to the next heartbeat confirms it: every write executed before it was sent has been pushed by then. A
-// write that only the heartbeat's own reply reports may still lack its push, so the fields hold the earlier values. See
-// fact 3 of https://github.com/go-nearcache/nearcache/blob/main/docs/design/coherence.md.
+// A heartbeat records one periodic round trip, with the change counter (see counter.go) and the replication position
+// that were known before it was sent. The reply to the next heartbeat confirms it: every write executed before it was
+// sent has been pushed by then. A write that only the heartbeat's own reply reports may still lack its push, so the
+// fields hold the earlier values. See fact 3 of
+// https://github.com/go-nearcache/nearcache/blob/main/docs/design/coherence.md.
 type heartbeat struct {
 	number   uint64
 	sent     time.Time
@@ -181,7 +182,7 @@ func (tc *trackingConn) watermarkPosition() Position {
 	switch {
 	case tc.tracker.options.Replica:
 		return tc.confirmed.position
-	case tc.slotsDue: // the confirmed heartbeat asked for the slots instead
+	case tc.slotsDue: // the confirmed heartbeat sent CLUSTER SLOTS, so only the latest one has a position
 		return tc.position
 	default:
 		return tc.answered.position

@@ -46,7 +46,7 @@ type backlog struct {
 	mu       sync.Mutex
 	sent     uint64
 	answered uint64
-	overdue  uint64 // isLate is true until the read with this number is answered
+	overdue  uint64 // the last read sent before MarkLate; the connection is late until it is answered
 }
 
 // add returns the number of a read that is about to be sent, unless the backlog is full.
@@ -84,7 +84,8 @@ func (b *backlog) isLate() bool {
 	return b.answered < b.overdue
 }
 
-// Read implements conn.KeyTracking.
+// Read sends reads on the tracking connection in one round trip, for per-key tracking. It fails at once if the
+// connection is down, or has too many unanswered reads.
 func (tc *trackingConn) Read(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
 	if tc.isDown() {
 		return conn.FailAll(tc.err, len(commands))
@@ -109,16 +110,17 @@ func (tc *trackingConn) AllowsMGET() bool {
 	return major >= 7
 }
 
-// MarkLate implements conn.KeyTracking. It starts a heartbeat, whose reply shows that the connection has caught up.
+// MarkLate records that a read has waited too long, so that Prompt returns false. It starts a heartbeat, whose reply
+// shows that the connection has caught up.
 func (tc *trackingConn) MarkLate() {
 	tc.reads.markLate()
 	tc.fences.wakeup.Give()
 }
 
-// Prompt implements conn.KeyTracking.
+// Prompt reports whether reads should use the connection: it is up, and has caught up since the last MarkLate.
 func (tc *trackingConn) Prompt() bool { return !tc.isDown() && !tc.reads.isLate() }
 
-// Progress implements conn.KeyTracking.
+// Progress returns how many reads the connection has sent and had answered, and how many bytes it has received.
 func (tc *trackingConn) Progress() conn.Progress {
 	sent, answered := tc.reads.totals()
 	return conn.Progress{Sent: sent, Answered: answered, Bytes: tc.conn.socket.received.Load()}

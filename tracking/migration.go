@@ -15,7 +15,7 @@ import (
 //  2. A migration begins, and a client creates k. New keys are created at the migration's target.
 //  3. The owner pushes nothing, and CLUSTER SLOTS does not change.
 //
-// Only the owner's CLUSTER NODES shows the migration, so heartbeats send that command too.
+// Only the owner's CLUSTER NODES shows the migration, so heartbeats send that command too if a slotWatcher asks.
 
 // A slotWatcher is nearcache's Handler for a primary of a cluster. SlotsChanged receives the topology and the slots
 // that are migrating away from the server: before Live, and after each change. The handler learns of a change before

@@ -44,7 +44,8 @@ var errPrefixes = errors.New("other prefixes are to be followed")
 // it had failed, and the next one tracks the new prefixes. What the old connection has delivered remains correct.
 //
 // When Follow returns, the handler has been told of the loss, and no live connection has the old prefixes. A [Handler]
-// must not call Follow. An error means invalid prefixes: see [CheckPrefixes].
+// must not call Follow. An error means that Options.All is set, or that the prefixes are invalid: see
+// [CheckPrefixes].
 func (t *Tracker) Follow(prefixes []string) error {
 	if t.options.All {
 		return errors.New("tracking: Follow: Options.All is set, and the tracker follows every key: " +

@@ -32,7 +32,7 @@ type Tracker struct {
 	delivery   sync.Mutex
 	current    atomic.Pointer[trackingConn] // the live connection, or nil
 	prefixes   []string                     // the prefixes to track; guarded by delivery, never changed in place
-	checkpoint checkpoint                   // lets the next connection resume; guarded by delivery
+	checkpoint checkpoint                   // the server's last confirmed change count; guarded by delivery
 
 	mu     sync.Mutex
 	status Status
@@ -79,10 +79,11 @@ type Status struct {
 
 // Open opens the first tracking connection, and returns after Handler.Live has returned. It makes one attempt, bounded
 // by ctx and by Options.Redis.Dialer.Timeout. If the attempt fails, Open returns a [*LinkError] and leaves nothing
-// running. ctx bounds only Open: the tracker runs until [Tracker.Close].
+// running, except a dial or credentials function that blocks. ctx bounds only Open: the tracker runs until
+// [Tracker.Close].
 //
-// Errors wrap [ErrNoTracking], [ErrNotPrimary], [ErrCredentials] or [ErrLinkDown], and the cause of ctx if ctx ended
-// the attempt. Other errors name an invalid option.
+// Errors wrap [ErrNoTracking], [ErrNotPrimary], [ErrClusterNode], [ErrCredentials] or [ErrLinkDown], and the cause of
+// ctx if ctx ended the attempt. Other errors name an invalid option.
 func Open(ctx context.Context, options Options) (*Tracker, error) {
 	options = options.withDefaults()
 	if err := options.validate(); err != nil {

@@ -27,12 +27,12 @@ type trackingConn struct {
 	migrating    []int         // the slots that are migrating away, from the last CLUSTER NODES
 	nodesRefused bool          // the server has refused CLUSTER NODES
 	slotsDue     bool          // the next heartbeat requests the slots
-	filtered     bool          // the server filters pushes by the user's ACL
+	filtered     bool          // the server omits invalidations of keys that the ACL user may not read
 	aclKeys      []string      // the keys that the ACL check reads
 	aclDue       bool          // the next heartbeat checks the ACL
-	position     Position      // from the last INFO, if Options.Position is set
+	position     Position      // the replication position from the last INFO, if Options.Position is set
 	refusedRoles int           // how many of roleCommands the server has refused
-	counter      changeCounter // from the last INFO, if Options.Resumed is set
+	counter      changeCounter // the server's change count from the last INFO, if Options.Resumed is set
 	counterDue   time.Time     // when to read the counter again
 	opened       time.Time     // just before CLIENT TRACKING was sent
 
