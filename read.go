@@ -133,12 +133,25 @@ func itemForReader[V any](a readthrough.Result, clone *func(V) V) (Item[V], erro
 // first ten. Options and bounds are those of Get. Options.RemoteTimeout applies to each round trip. When ctx ends,
 // running loads go on for later readers, and queued loads that no reader waits for are dropped.
 func (c *Cache[V]) GetMany(ctx context.Context, keys []string, options ...ReadOption) (map[string]V, error) {
-	items := make(map[string]V, len(keys))
-	return items, c.core.getMany(ctx, keys, readOptions(options), readthrough.Into(items, c.clone))
+	return manyForReader(ctx, c.core, keys, readOptions(options), c.clone)
 }
 
-func (c *cache) getMany(ctx context.Context, keys []string, o readthrough.Options, yield readthrough.Yield) error {
-	return c.joinFailures(keyErrors{}, c.reads.GetMany(ctx, keys, o, yield).Failures)
+// manyForReader reads a batch, and returns the reader's copies of the values.
+func manyForReader[V any](
+	ctx context.Context, core cacheCore, keys []string, o readthrough.Options, clone *func(V) V,
+) (map[string]V, error) {
+	items := make(readthrough.Items[V], len(keys))
+	err := core.getMany(ctx, keys, o, items)
+	if clone != nil {
+		for key, shared := range items {
+			items[key] = (*clone)(shared)
+		}
+	}
+	return items, err
+}
+
+func (c *cache) getMany(ctx context.Context, keys []string, o readthrough.Options, items readthrough.Collector) error {
+	return c.joinFailures(keyErrors{}, c.reads.GetMany(ctx, keys, o, items).Failures)
 }
 
 // joinFailures returns the error of a batch. failed has the keys that failed before the batch was read.

@@ -100,8 +100,7 @@ func (t *Tagged[V]) GetItem(ctx context.Context, key string, options ...ReadOpti
 
 // GetMany is [Cache.GetMany].
 func (t *Tagged[V]) GetMany(ctx context.Context, keys []string, options ...ReadOption) (map[string]V, error) {
-	items := make(map[string]V, len(keys))
-	return items, t.core.getMany(ctx, keys, readOptions(options), readthrough.Into(items, t.clone))
+	return manyForReader(ctx, t.core, keys, readOptions(options), t.clone)
 }
 
 // Warm is [Cache.Warm]. It stops at a key whose tags cannot be read.

@@ -220,7 +220,9 @@ func (t *tagged) read(
 	return hit, answer
 }
 
-func (t *tagged) getMany(ctx context.Context, keys []string, o readthrough.Options, yield readthrough.Yield) error {
+func (t *tagged) getMany(
+	ctx context.Context, keys []string, o readthrough.Options, items readthrough.Collector,
+) error {
 	reader := t.reader(o, false)
 	locations, failures, knownMiss := t.index.LocateMany(ctx, keys, reader)
 	if knownMiss {
@@ -234,11 +236,15 @@ func (t *tagged) getMany(ctx context.Context, keys []string, o readthrough.Optio
 			located = append(located, locations[i])
 		}
 	}
-	yieldByKey := func(location string, hit *readthrough.Record, value erased.Value) {
-		yield(tags.KeyOf(location), hit, value)
-	}
-	report := t.items.reads.GetMany(ctx, located, reader.Options, yieldByKey)
+	report := t.items.reads.GetMany(ctx, located, reader.Options, byUserKey{items})
 	return t.items.joinFailures(unlocated, report.Failures)
+}
+
+// byUserKey collects items under the user's keys instead of their locations.
+type byUserKey struct{ items readthrough.Collector }
+
+func (b byUserKey) Collect(location string, hit *readthrough.Record, value erased.Value) {
+	b.items.Collect(tags.KeyOf(location), hit, value)
 }
 
 func (t *tagged) warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {

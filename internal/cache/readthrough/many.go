@@ -16,22 +16,31 @@ type Report struct {
 	Stale    inflight.Staleness // describes the oldest stale answer; its Reason is nil if there is none
 }
 
-// A Yield receives one item of a batch: the record of a hit, or else the value. Other readers share either.
-type Yield func(key string, hit *Record, value erased.Value)
+// A Collector receives the items of a batch.
+type Collector interface {
+	// Collect gets the record of a hit, or else nil and a value. Other readers share either.
+	Collect(key string, hit *Record, value erased.Value)
+}
 
-// Into returns a Yield that fills a map. clone makes the reader's own values, and may be nil.
-func Into[V any](items map[string]V, clone *func(V) V) Yield {
-	return func(key string, hit *Record, value erased.Value) {
-		if hit != nil {
-			items[key] = CopyForReader(*erased.After[V](hit), clone)
-		} else {
-			items[key] = CopyForReader(erased.As[V](value), clone)
-		}
+// Items is the Collector for a cache of V. It is a map, because converting a closure or a struct would allocate.
+type Items[V any] map[string]V
+
+// Collect adds an item to the map.
+func (items Items[V]) Collect(key string, hit *Record, value erased.Value) {
+	if hit != nil {
+		items[key] = *erased.After[V](hit)
+	} else {
+		items[key] = erased.As[V](value)
 	}
 }
 
-// GetMany reads several items. A key that is not found is neither yielded nor a failure.
-func (p *Pipeline) GetMany(ctx context.Context, keys []string, o Options, yield Yield) Report {
+// discard is the Collector of Warm, which returns no items.
+type discard struct{}
+
+func (discard) Collect(string, *Record, erased.Value) {}
+
+// GetMany reads several items. A key that is not found is neither collected nor a failure.
+func (p *Pipeline) GetMany(ctx context.Context, keys []string, o Options, items Collector) Report {
 	m := many{Pipeline: p, query: p.Query(ctx, o), keys: len(keys)}
 	missed := make(map[string]struct{})
 	for i, key := range keys {
@@ -41,7 +50,7 @@ func (p *Pipeline) GetMany(ctx context.Context, keys []string, o Options, yield 
 			if p.NeedsHooks(m.query, found) {
 				m.served(ctx, Lookup{key, hash, found, result})
 			}
-			yield(key, found, erased.Value{})
+			items.Collect(key, found, erased.Value{})
 		} else if _, duplicate := missed[key]; !duplicate {
 			missed[key] = struct{}{}
 			m.addMiss(Lookup{key, hash, found, result}, len(keys)-i)
@@ -50,7 +59,7 @@ func (p *Pipeline) GetMany(ctx context.Context, keys []string, o Options, yield 
 	report := m.finish(ctx)
 	for i := range m.batch {
 		if s := &m.batch[i]; s.answer.Err == nil {
-			yield(s.Key, nil, s.answer.Value)
+			items.Collect(s.Key, nil, s.answer.Value)
 		}
 	}
 	return report
@@ -58,7 +67,7 @@ func (p *Pipeline) GetMany(ctx context.Context, keys []string, o Options, yield 
 
 // Warm reads several items, and returns once it has stored them in L1, as far as L1 accepts them.
 func (p *Pipeline) Warm(ctx context.Context, keys []string) []Failure {
-	return p.GetMany(ctx, keys, Options{Flags: Warming}, func(string, *Record, erased.Value) {}).Failures
+	return p.GetMany(ctx, keys, Options{Flags: Warming}, discard{}).Failures
 }
 
 // many is the state of one GetMany.

@@ -24,7 +24,7 @@ func (c cachedGenerations) GetMany(
 	ctx context.Context, names []string, o readthrough.Options,
 ) (map[string]Generation, readthrough.Report) {
 	found := make(map[string]Generation, len(names))
-	return found, c.Pipeline.GetMany(ctx, names, o, readthrough.Into(found, nil))
+	return found, c.Pipeline.GetMany(ctx, names, o, readthrough.Items[Generation](found))
 }
 
 func (c cachedGenerations) Prefetch(names []string) {
