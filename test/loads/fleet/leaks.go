@@ -18,8 +18,9 @@ func libraryGoroutines() []string {
 			continue
 		}
 		outermost := functions[len(functions)-1]
-		harness := strings.HasPrefix(outermost, "test/") || strings.HasPrefix(outermost, "internal/testenv/")
-		if !harness {
+		isHarness := strings.HasPrefix(outermost, "test/") || strings.HasPrefix(outermost, "internal/testenv/")
+		isServer := strings.HasPrefix(outermost, "internal/redis/memory.")
+		if !isHarness && !isServer {
 			stacks = append(stacks, strings.Join(functions, " < "))
 		}
 	}
