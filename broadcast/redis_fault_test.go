@@ -56,7 +56,7 @@ func documentedRights(t *testing.T, file, lead string) []string {
 // Redis must have refused nothing but the commands that every connection tries and does not need.
 func TestRedisPermissions(t *testing.T) {
 	t.Parallel()
-	const needs = `.*?A user with ACLs needs`
+	const needs = `.*?The ACL user needs`
 	users := map[string][]string{
 		"pubsub":  documentedRights(t, "redis_pubsub.go", "NewRedisPubSub returns"+needs),
 		"sharded": documentedRights(t, "redis_pubsub.go", "NewRedisSharded returns"+needs),
@@ -69,12 +69,12 @@ func TestRedisPermissions(t *testing.T) {
 		},
 		"cluster": func(t *testing.T) (*redistest.Server, rueidis.ClientOption, []string) {
 			server := startCluster(t, 1)[0]
-			return server, server.ClientOption(), documentedRights(t, "redis.go", "On a cluster the user also needs")
+			return server, server.ClientOption(), documentedRights(t, "redis.go", "On a cluster, the ACL user also needs")
 		},
 		"sentinel": func(t *testing.T) (*redistest.Server, rueidis.ClientOption, []string) {
 			server := redistest.Start(t, redistest.Config{})
 			sentinel, option := startSentinel(t, server)
-			addUser(t, sentinel, documentedRights(t, "redis.go", "The sentinels' user needs"))
+			addUser(t, sentinel, documentedRights(t, "redis.go", "The transport requires"))
 			option.Sentinel.Username, option.Sentinel.Password = "bus", "secret"
 			return server, option, nil
 		},
