@@ -56,7 +56,8 @@ func TestNoConvoy(t *testing.T) {
 // While Redis hangs, a read ends at its deadline, and FailSafe answers before it.
 func TestDeadlineWhileRedisHangs(t *testing.T) {
 	t.Parallel()
-	const deadline, slack = 100 * time.Millisecond, 10 * time.Millisecond
+	// The deadline is shorter than a tenth of RemoteTimeout, after which a hedged load could answer.
+	const deadline, slack = 80 * time.Millisecond, 10 * time.Millisecond
 	for name, test := range map[string]struct {
 		failSafe nearcache.FailSafe
 		within   time.Duration
