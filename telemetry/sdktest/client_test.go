@@ -791,6 +791,48 @@ func TestMirror(t *testing.T) {
 	}
 }
 
+// One load runs and a second one waits for its slot. Then a loader ignores its context beyond LoadTimeout.
+func TestQueuedAndStuckLoads(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t)
+	started, release := make(chan struct{}, 3), make(chan struct{})
+	blocked := func(context.Context, string) (string, error) {
+		started <- struct{}{}
+		<-release
+		return "v", nil
+	}
+	queueing := f.node("queueing", func(_ *nearcache.Options, c *nearcache.Config[string]) {
+		c.Load, c.MaxConcurrentLoads, c.LoadTimeout = blocked, 1, patience
+	})
+	var readers sync.WaitGroup
+	for _, key := range []string{"1", "2"} {
+		readers.Go(func() {
+			if _, err := queueing.users.Get(t.Context(), key); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	<-started
+	eventually(t, "a queued load", func() bool { return queueing.value("nearcache.load.queue.length") == 1 })
+
+	stuck := f.node("stuck", func(_ *nearcache.Options, c *nearcache.Config[string]) {
+		c.Load, c.LoadTimeout = blocked, 100*time.Millisecond
+	})
+	if _, err := stuck.users.Get(t.Context(), "3"); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("the reader of the stuck load: %v", err)
+	}
+	eventually(t, "an abandoned load", func() bool {
+		return stuck.value("nearcache.load.abandoned") == 1 && stuck.value("nearcache.load.stuck") == 1
+	})
+
+	close(release)
+	readers.Wait()
+	eventually(t, "the end of the stuck load", func() bool { return stuck.value("nearcache.load.stuck") == 0 })
+	if waits := queueing.value("nearcache.load.queue.wait"); waits < 1 {
+		t.Errorf("%v waits for a slot are recorded", waits)
+	}
+}
+
 // TestEveryDocumentedMetricIsRecorded holds the list in the package's documentation against what is recorded by the tests here, and against what
 // the guide explains.
 func TestEveryDocumentedMetricIsRecorded(t *testing.T) {
