@@ -72,7 +72,7 @@ func OfShared[O any](s Sizer, value erased.Value, l *Ledger, owner *O) int64 {
 	return size + int64(len(a.paid))*entryBytes + int64(cap(a.paid)+cap(a.borrowed))*idBytes
 }
 
-// measureShared is measure for a walk with a ledger.
+// measureShared is measure, but counts 0 bytes for a large part that the Ledger has already charged to L1.
 func (w *walk) measureShared(p *plan, v reflect.Value) int64 {
 	id := partID{of: v.Type()}
 	switch kind := v.Kind(); {

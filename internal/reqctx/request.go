@@ -44,9 +44,9 @@ var noLoader Keys
 // Borrow is Keys.Borrow for background work that calls no loader.
 func Borrow(ctx context.Context) *Request { return noLoader.Borrow(ctx) }
 
-// Leave ends the use of the caller's context. It cancels the loads that must end with the call, and waits for them.
-//
-// Canceling a query would break the caller's transaction. So Leave waits for such a load until the caller's ctx ends.
+// Leave ends the use of the caller's context, and stops the loads that must end with the call. A load may be running a
+// query on the caller's transaction, which canceling would break. So Leave first lets those loads finish, unless the
+// caller's ctx ends. It then cancels the remaining loads, and waits for them.
 func (r *Request) Leave() { stop(r.release()) }
 
 func (r *Request) release() (holders []*Load) {

@@ -90,7 +90,7 @@ func Array(elements []rueidis.RedisMessage, hit bool) rueidis.RedisMessage {
 // SetExpiry sets the Unix milliseconds that CacheTTL, CachePTTL and CachePXAT read.
 func SetExpiry(message *rueidis.RedisMessage, pxat int64) { current.Load().setExpiry(message, pxat) }
 
-// Cached returns a copy of a message that is marked as a hit and expires at pxat, in Unix milliseconds.
+// Cached copies a message, marks the copy as a hit, and makes it expire at pxat, in Unix milliseconds.
 // The copy shares no memory with the message, which may be part of a much larger reply.
 func Cached(message *rueidis.RedisMessage, pxat int64) rueidis.RedisMessage {
 	var copied rueidis.RedisMessage
