@@ -31,7 +31,11 @@ import (
 //
 // [list of errors]: https://github.com/go-nearcache/nearcache/blob/main/docs/errors.md
 func (c *Cache[V]) Get(ctx context.Context, key string, options ...ReadOption) (V, error) {
-	hit, value, err := c.core.get(ctx, key, readOptions(options))
+	var o readthrough.Options
+	if len(options) > 0 { // without this test, each hit saves its arguments for the loop of readOptions
+		o = readOptions(options)
+	}
+	hit, value, err := c.core.get(ctx, key, o)
 	if hit != nil {
 		return readthrough.CopyForReader(*erased.After[V](hit), c.clone), nil
 	}
@@ -41,7 +45,11 @@ func (c *Cache[V]) Get(ctx context.Context, key string, options ...ReadOption) (
 // get is the hit path. It must not allocate or block: measure changes with "make bench".
 func (c *cache) get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error) {
 	p := c.reads
-	hash, q := p.View.Key(key), p.QueryAt(ctx, o, localcache.Now())
+	hash, now := p.View.Key(key), localcache.Now()
+	q, isDefault := p.DefaultQuery(o, now)
+	if !isDefault {
+		q = p.QueryAt(ctx, o, now)
+	}
 	found, result := p.View.Get(hash, q.Began, q.NotBefore)
 	if result == localcache.Hit && !found.Absent {
 		if p.NeedsHooks(q, found) {

@@ -204,7 +204,11 @@ func (t *tagged) read(
 	if place.KnownMiss {
 		reader.Options.Flags |= readthrough.KnownMiss
 	}
-	hash, q := p.HashJoined(place.Head[:], key), p.QueryAt(ctx, reader.Options, place.At)
+	hash := p.HashJoined(place.Head[:], key)
+	q, isDefault := p.DefaultQuery(reader.Options, place.At)
+	if !isDefault {
+		q = p.QueryAt(ctx, reader.Options, place.At)
+	}
 	found, result := p.View.Get(hash, q.Began, q.NotBefore)
 	if result == localcache.Hit && !found.Absent && !p.NeedsHooks(q, found) {
 		hit = found

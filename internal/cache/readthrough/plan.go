@@ -106,15 +106,9 @@ func (s *Switches) Query(ctx context.Context, o Options) Query {
 // QueryAt is Query with a clock reading from during the user's call. Reading the clock is the largest part of a hit,
 // so the lookups of a tagged read share one reading.
 func (s *Switches) QueryAt(ctx context.Context, o Options, now localcache.Instant) Query {
-	if o.Flags|s.Flags() == 0 && !inflight.AnyCall() {
-		return Query{Began: now, NotBefore: now - localcache.Instant(s.staleness)} // now is positive, so this cannot overflow
+	if q, isDefault := s.DefaultQuery(o, now); isDefault {
+		return q
 	}
-	return s.adjustedQuery(ctx, o, now)
-}
-
-// adjustedQuery applies flags and an enclosing loader's bound. It is a separate function so that a default hit saves no
-// registers for its calls.
-func (s *Switches) adjustedQuery(ctx context.Context, o Options, now localcache.Instant) Query {
 	q := Query{Began: now, NotBefore: now.Add(-s.staleness), flags: o.Flags | s.Flags()}
 	call := inflight.CallOf(ctx)
 	if call != nil {
@@ -135,6 +129,13 @@ func (s *Switches) adjustedQuery(ctx context.Context, o Options, now localcache.
 		q.NotBefore = max(q.NotBefore, call.NotBefore)
 	}
 	return q
+}
+
+// DefaultQuery is QueryAt for a read without flags, while no loader runs. isDefault is false for any other read. It is
+// short enough to be inlined, which saves a hit one call.
+func (s *Switches) DefaultQuery(o Options, now localcache.Instant) (_ Query, isDefault bool) {
+	notBefore := now - localcache.Instant(s.staleness) // now is positive, so this cannot overflow
+	return Query{Began: now, NotBefore: notBefore}, o.Flags|s.Flags() == 0 && !inflight.AnyCall()
 }
 
 // Flags returns the read's own flags, combined with the flags of its cache and of the Compute that makes the read.
