@@ -19,11 +19,13 @@ var staleSideOfADiamond = scenario{options: []string{"ServeStale", "derived"}, s
 }}
 
 // In queuedBehindAnOrphan, a reader in a transaction makes its own query, because its key waits in a queue.
+// A second reader waits for the key when the batch leaves. Without it, the scheduler decides whether the key stays queued.
 var queuedBehindAnOrphan = scenario{options: []string{"NegativeTTL", "MaxConcurrentLoads", "transaction"}, steps: []step{
 	{do: getItem, key: 12},
 	{after: 300 * ms, do: crawlSource, lasts: 15 * ms},
 	{do: getMany, keys: 4, deadline: 100 * ms},
-	{after: 310 * ms, do: getItem, key: 1, inTransaction: true},
+	{after: 20 * ms, do: getItem, key: 1, deadline: 100 * ms},
+	{after: 290 * ms, do: getItem, key: 1, inTransaction: true},
 	{after: 300 * ms, do: getItem, key: 1},
 }}
 
