@@ -33,6 +33,16 @@ var queuedBehindAnOrphan = scenario{options: []string{"NegativeTTL", "MaxConcurr
 var regressions = map[string]scenario{
 	"the second input of a diamond is stale":                      staleSideOfADiamond,
 	"a transaction meets the queued key of a batch that has left": queuedBehindAnOrphan,
+	"another batch takes a transaction's key over, and waits for a slot": {
+		options: []string{"LoadTimeout 2s", "MaxConcurrentLoads", "transaction"},
+		steps: []step{
+			{do: getItem, key: 12},
+			{after: 300 * ms, do: crawlSource, lasts: 5 * ms},
+			{after: ms, do: getItem, key: 13},
+			{after: 10 * ms, do: getMany, keys: 3, inTransaction: true},
+			{after: 10 * ms, do: getMany, keys: 3},
+		},
+	},
 	"a nested read overtakes a delayed computation": {options: []string{"RequireBus without Redis", "MaxStaleness 400ms", "RemoteTimeout 200ms", "FailReads", "MaxAge 1s", "NegativeTTL", "LocalTTL", "Codec", "derived"}, steps: []step{
 		{after: 20 * ms, do: getItem, level: 3, side: 1, repeat: 2, every: 100 * ms},
 		{after: 300 * ms, do: cutBus, lasts: 1500 * ms},

@@ -71,6 +71,10 @@ func (r *read) awaitSlot(
 	if r.plan.lease == toRefresh && r.plan.origin == nil {
 		return flights, errDeclined // the refresh would block a reader that already has its value
 	}
+	// This read may have taken a flight over from a reader in a transaction, who must not wait for the slot.
+	for _, f := range flights {
+		f.Data.status.set(progress{state: queued, loader: r})
+	}
 	for leader, granted := r.borrow().CallerDone(), false; !granted && len(flights) > 0; {
 		select {
 		case <-ticket.Granted:

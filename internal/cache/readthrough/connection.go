@@ -31,7 +31,7 @@ func (r *read) loadsOnConnection() bool {
 func (r *read) waitsForOthers(s *keyRead) (bool, <-chan struct{}) {
 	p, changed := s.flight.Data.status.watch()
 	if s.leads {
-		isStolen := p.state == loading && p.loader != r
+		isStolen := p.loader != nil && p.loader != r
 		return p.state == awaitingLease || p.state == awaitingLoad || isStolen, changed
 	}
 	return p.state != fetching && p.state != storing, changed

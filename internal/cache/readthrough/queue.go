@@ -48,7 +48,7 @@ func (r *read) enqueue(flights []*flight) {
 		if regroups {
 			r.queue.parked.returned.Store(true)
 		}
-		f.Data.status.set(progress{state: queued, regroups: regroups})
+		f.Data.status.set(progress{state: queued, regroups: regroups, loader: r})
 		f.Data.queued.Store(true)
 		if f.Data.stealable {
 			f.Data.status.wake() // a reader that has joined the flight may now take it over: see steal

@@ -34,7 +34,7 @@ type progress struct {
 	// awaitingLease: that node is unresponsive, and is not an older version of nearcache that never sends keepalives.
 	dead   bool
 	marker string // loading, storing: the flight's lease, if it has one
-	loader *read  // loading: the read whose loader runs
+	loader *read  // queued, loading: the read whose loader is to run, or runs
 
 	result  *outcome // storing: a value or not-found result that readers may take before Redis has it
 	validAt uint64   // storing: Pipeline.clock when the loader was called
