@@ -60,29 +60,30 @@ func mirrorReads(ctx context.Context, server *redistest.Server, rounds int) ([]r
 		return nil, err
 	}
 	absent := idsFrom(hotKeys)
-	times := race([]contender{
-		{"plain", plainHits(ctx, cache, ids)},
-		{"hit", func(_, count int) {
-			for i := range count {
-				if p, err := m.Get(ctx, ids[i&(hotKeys-1)]); err != nil || p.Name == "" {
-					panic(err)
-				}
+	plain := contender{"plain", plainHits(ctx, cache, ids)}
+	hit := contender{"hit", func(_, count int) {
+		for i := range count {
+			if p, err := m.Get(ctx, ids[i&(hotKeys-1)]); err != nil || p.Name == "" {
+				panic(err)
 			}
-		}},
-		{"absence", func(_, count int) {
-			for i := range count {
-				if _, err := m.Get(ctx, absent[i&(hotKeys-1)]); !errors.Is(err, nearcache.ErrNotFound) {
-					panic(err)
-				}
+		}
+	}}
+	absence := contender{"absence", func(_, count int) {
+		for i := range count {
+			if _, err := m.Get(ctx, absent[i&(hotKeys-1)]); !errors.Is(err, nearcache.ErrNotFound) {
+				panic(err)
 			}
-		}},
-	}, 1, rounds)
+		}
+	}}
+	plainTime := race([]contender{plain}, 1, rounds)[plain.name]
+	hitRatio := pairedRatio(hit, plain, 1, rounds)
+	absenceRatio := pairedRatio(absence, plain, 1, rounds)
 	return []row{
-		{what: "a plain hit", figure: thousandths(times["plain"])},
-		atMost("mirror hit, against a plain hit", ratio(times["hit"], times["plain"]), 0.8, raced(times["hit"], times["plain"])),
-		requiredAtMost(ratio(times["hit"], times["plain"]), 1.2),
-		atMost("mirror absence with errors.Is, against a plain hit", ratio(times["absence"], times["plain"]), 0.8, raced(times["absence"], times["plain"])),
-		requiredAtMost(ratio(times["absence"], times["plain"]), 1.2),
+		{what: "a plain hit", figure: thousandths(plainTime)},
+		atMost("mirror hit, against a plain hit", hitRatio, 0.8, ""),
+		requiredAtMost(hitRatio, 1.2),
+		atMost("mirror absence with errors.Is, against a plain hit", absenceRatio, 0.8, ""),
+		requiredAtMost(absenceRatio, 1.2),
 	}, nil
 }
 
