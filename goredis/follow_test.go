@@ -6,6 +6,7 @@ import (
 	"net"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -282,4 +283,37 @@ func TestHookOnSeveralClients(t *testing.T) {
 			}
 		})
 	}
+}
+
+// After PoolSize failed dials, a pool of go-redis fails every command until its own dial succeeds, up to a second after
+// Redis is back. The failed dials of server checks would count towards that.
+func TestOutageOfAnIdleClientFailsNoLaterCommand(t *testing.T) {
+	inBubble(t, func(b bubble) {
+		var down atomic.Bool
+		options := b.options()
+		options.PoolSize = 4
+		options.Dialer = func(context.Context, string, string) (net.Conn, error) {
+			if down.Load() {
+				return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
+			}
+			return b.route.Dial()
+		}
+		b.rdb, b.near = attached(b.T, options)
+		untilHit(b, b.near, func() { b.want(b.Context(), "old") })
+		for step := range 4 { // go-redis dials once a second, so vary when the outage ends
+			down.Store(true)
+			b.route.Cut(memory.All)
+			time.Sleep(10*time.Second + time.Duration(step)*270*time.Millisecond)
+			down.Store(false)
+			check(b, b.rdb.Set(b.Context(), "other", "v", 0).Err())
+			time.Sleep(10 * time.Second)
+
+			untilHit(b, b.near, func() { b.want(b.Context(), "old") })
+			time.Sleep(2 * maxStaleness)
+			before := hits(b.near)
+			if b.want(b.Context(), "old"); hits(b.near) == before {
+				b.Error("the server checks have not resumed")
+			}
+		}
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -188,7 +189,7 @@ func (s *ServerCheck) run(ctx context.Context) {
 				s.settle(doubts)
 			}
 			continue
-		case waiting != nil || s.confirmed.Load() <= int64(began.Add(-s.interval/2)):
+		case waiting != nil || s.isDue(began):
 			var tracked bool
 			tracked, gone = s.check(ctx)
 			s.finish(waiting, began, tracked)
@@ -200,6 +201,15 @@ func (s *ServerCheck) run(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
+}
+
+// isDue reports whether the client needs a periodic check. It needs none while L1 cannot answer anyway. In an outage,
+// the failed dials of a check would count against the program's pool. After PoolSize of those, go-redis fails commands
+// without dialing, for up to a second longer than the outage.
+func (s *ServerCheck) isDue(now localcache.Instant) bool {
+	server := s.cache.Server()
+	mayHit := server.Shard.Live() || server.Degraded() || s.cache.reader.OnDisconnect == readpolicy.ServeStale
+	return mayHit && s.confirmedAt() <= now.Add(-s.interval/2)
 }
 
 // take returns the work for one iteration of run: signs of a failover to examine, or a server check that readers wait
