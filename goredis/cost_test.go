@@ -217,15 +217,20 @@ func TestLargeHash(t *testing.T) {
 	}
 	rdb := plainClient(t, server)
 	near := attachWith(t, rdb, patient)
-	round := func() {
-		for i := range fields {
+	read := func(from, to int) {
+		for i := from; i < to; i++ {
 			check(t, rdb.HGet(ctx, "test:flags", fmt.Sprint(i)).Err())
 		}
 	}
-	round()
-	check(t, near.Client().Fence(ctx))
-	if round(); hits(near) != fields {
-		t.Errorf("%d of %d reads were hits", hits(near), fields)
+	// From Redis 7.4, a fill costs PTTL, HPTTL and INFO, and a full budget pays for only 268. So the hits of the first
+	// half pay for the rest. Each field must still hit from its second read.
+	for _, end := range []int{fields / 2, fields} {
+		read(end-fields/2, end)
+		check(t, near.Client().Fence(ctx))
+		before := hits(near)
+		if read(0, end); hits(near)-before != uint64(end) {
+			t.Errorf("%d of %d reads were hits", hits(near)-before, end)
+		}
 	}
 	check(t, rdb.HLen(ctx, "test:flags").Err())
 	if stats := plain.Info(ctx, "commandstats").Val(); strings.Contains(stats, "hkeys") || strings.Contains(stats, "hgetall") {
