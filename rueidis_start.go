@@ -49,6 +49,8 @@ import (
 //
 //   - rueidis.MSet, MSetNX, MSetEX and JsonMSet send one command for each key. For an atomic write, send MSET or MSETNX
 //     with Do.
+//   - So if one key exists, MSetNX still writes the free keys. It returns rueidis.Nil for each key that exists, and
+//     never ErrMSetNXNotSet.
 //   - Outside a cluster, JsonMGet, MDel, MUnlink and any pipeline of only single-key deletions become a transaction, if
 //     the server accepts one. MGet stays one command there. More than 10,000 deletions stay a pipeline, and so do
 //     deletions of which an ACL denies one. To delete all keys or none, send one DEL with Do.

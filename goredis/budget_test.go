@@ -109,6 +109,67 @@ func TestLargeMGetBorrowsAgainOnlyAfterHits(t *testing.T) {
 	})
 }
 
+// The fills of the long tail keep the budget at its minimum, so it never covers the MGET, and never overflows.
+func TestHotMGetHitsAgainBesideALongTail(t *testing.T) {
+	settings := numberedKeys("setting", 100)
+	for _, name := range []string{"MGET", "MGET of rueidis"} {
+		t.Run(name, func(t *testing.T) {
+			nearby(t, "small", func(b bubble) {
+				var tailReads int
+				requests := func(n int) (missed int) {
+					for range n {
+						if b.commands(func() { readsOfMany[name](b, settings) }) > 0 {
+							missed++
+						}
+						for range 10 { // each key is read twice
+							check(b, b.rdb.Get(b.Context(), fmt.Sprint("test:user:", tailReads/2)).Err(), redis.Nil)
+							tailReads++
+						}
+					}
+					return missed
+				}
+				requests(300)
+				for round := range 4 {
+					for _, key := range settings {
+						b.outside("SET", key, fmt.Sprint(round))
+					}
+					check(b, b.near.Client().Fence(b.Context()))
+					if missed := requests(100); missed > 10 {
+						b.Errorf("after rewrite %d, %d of 100 MGETs went to Redis", round, missed)
+					}
+				}
+			})
+		})
+	}
+}
+
+// Loans are bounded, also if no borrowing MGET ever hits, and if hits repay them.
+func TestLoansAtMostDoubleTheCommands(t *testing.T) {
+	const requests, keys, coldL1 = 1000, 100, 2 * 832
+	for name, c := range map[string]struct{ hits, most int }{
+		"without hits": {0, requests * 2 * 5 / 4},
+		"beside hits":  {10, requests * (2 + 10) * 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nearby(t, "small", func(b bubble) {
+				sent := b.commands(func() {
+					for request := range requests {
+						for range 2 {
+							readsOfMany["MGET"](b, numberedKeys(fmt.Sprint(request), keys))
+						}
+						for range c.hits {
+							b.want(b.Context(), "small")
+						}
+					}
+				})
+				if b.Log(sent); sent > c.most+coldL1 {
+					b.Errorf("Redis ran %d commands, want at most %d", sent, c.most+coldL1)
+				}
+			})
+		})
+	}
+}
+
 // The hits of each session just pay for its fill, in which the script calls one of its four commands.
 func TestHashesThatAreReadFiveTimes(t *testing.T) {
 	const sessions, reads = 600, 5

@@ -53,10 +53,14 @@
 // at most an eighth more commands than for go-redis alone, apart from heartbeats and about 800 commands that fill a
 // cold L1. The rueidis drop-in client follows the same rules.
 //
+//   - An MGET of more than 64 keys may exceed that limit, because it borrows one PTTL for each key. If such MGETs are
+//     read only twice, Redis runs up to twice the commands, apart from the last loan. They add no round trip.
 //   - The first read does not always fill L1. A large set of equally popular keys takes about five reads of each key.
 //     An MGET hits only when all its keys are cached, so it can take many more reads.
 //   - While most keys are read only once, as in an export, a reply is cached only at its second read.
 //   - If a key is invalidated before its cached replies are hit, L1 caches it again only after repeated reads.
+//   - The fields of a large hash hardly hit, even without writes. Each miss holds back the key's other replies, or
+//     reads of that key could go back in time.
 //   - The replies of one key may use a quarter of MaxBytes.
 //   - From Redis 7.4, the replies of a hash expire with its first field. Above 2,048 fields, or 128 for commands such
 //     as HLEN, L1 caches a reply for at most a second.

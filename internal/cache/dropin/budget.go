@@ -10,8 +10,8 @@ import (
 // a workload without hits still fills now and then.
 //
 // Work normally starts only if the budget covers it. But an MGET hits only if all its keys are cached, which may cost
-// more than a full budget. Such an MGET takes a loan. Only credit that overflows a full budget repays the loan, so the
-// loan delays no other fills.
+// more than the budget ever holds. Such an MGET takes a loan. What reads earn counts for both the budget and the loan.
+// So the loan delays no other fills, and other fills do not delay its repayment.
 type budget struct {
 	// Cache.Counts reports each key of an MGET as a hit or miss, but the budget must count an MGET as one command.
 	// These fields count the keys beyond the first, which balance subtracts.
@@ -28,6 +28,7 @@ type credit int64
 
 const (
 	// A miss earns 1/8 of a command. So Redis runs at most 1/8 more commands than without L1, plus one full budget.
+	// Loans can spend what reads earn a second time.
 	perMiss    credit = 1
 	perCommand credit = 8
 
@@ -43,12 +44,14 @@ func (c *Cache) hasBudget() bool {
 	return left > minBudget
 }
 
-// hasBudgetFor reports whether the budget of extra commands lets an MGET cache this many keys. An MGET that costs more
-// than is left may borrow the commands, if what is left would repay the earlier loans.
+// hasBudgetFor reports whether the budget of extra commands lets an MGET cache this many keys. Other fills can keep the
+// budget at minBudget for good. So an MGET that costs more may borrow, if what is left would repay the earlier loans.
 func (c *Cache) hasBudgetFor(keys int) bool {
 	left, loan := c.balance()
-	covered := left > max(minBudget, credit(keys)*perCommand)
-	return covered || left-loan > minBudget
+	cost := credit(keys) * perCommand
+	covered := left > max(minBudget, cost)
+	mayBorrow := cost > minBudget && left > loan
+	return covered || mayBorrow
 }
 
 // balance returns the remaining budget and the outstanding loan. It first credits the hits and misses since its last
@@ -62,17 +65,12 @@ func (c *Cache) balance() (left, loan credit) {
 	misses := credit(int64(reads.Misses) - b.surplusMisses.Load())
 	added := hits*perCommand + misses*perMiss
 	if added > b.counted { // the total can dip, because L1 counts a hit before the reply's checks can refuse it
-		b.add(added - b.counted)
+		earned := added - b.counted
+		b.missing = max(b.missing-earned, 0)
+		b.loan = max(b.loan-earned, 0)
 		b.counted = added
 	}
 	return fullBudget - b.missing, b.loan
-}
-
-// add credits the budget. Any amount beyond a full budget repays the loan. The caller holds mu.
-func (b *budget) add(amount credit) {
-	overflow := max(amount-b.missing, 0)
-	b.missing -= amount - overflow
-	b.loan = max(b.loan-overflow, 0)
 }
 
 // spend charges the budget for extra commands. If the budget does not cover them, the whole cost is added to the loan.
@@ -91,5 +89,5 @@ func (b *budget) spend(commands int) {
 func (b *budget) grant(commands int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.add(credit(commands) * perCommand)
+	b.missing = max(b.missing-credit(commands)*perCommand, 0)
 }
