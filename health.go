@@ -29,6 +29,7 @@ type Health struct {
 	//   - what Redis refuses, or why a relay of package source or a mirror fails;
 	//   - that other nodes on the bus may write without updating Redis;
 	//   - that an unknown version of rueidis or go-redis turns L1 off for a drop-in client;
+	//   - that keys without a TTL have filled the store of package embedded;
 	//   - that pending invalidations were lost.
 	Reason string
 
@@ -96,6 +97,9 @@ func (c *client) Health() Health {
 	mirrors := c.node.Mirrors.Health()
 	health.Reason = cmp.Or(health.Reason, mirrors.Failure, health.Source.reason(), mirrors.Warning)
 	health.Reason = cmp.Or(health.Reason, c.node.Peers.Mixed(), c.unknownVersion())
+	if health.Reason == "" && c.node.Embedded != nil {
+		health.Reason = c.node.Embedded.Crowding()
+	}
 	// Invalidations are lost when their queue overflows in an outage. Append that report, or the outage would hide it.
 	if loss := c.node.Remote.Undelivered.LossReport(); loss != "" {
 		health.Reason = strings.TrimPrefix(health.Reason+"; "+loss, "; ")

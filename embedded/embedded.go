@@ -48,7 +48,8 @@ type Options struct {
 	//
 	// A full store evicts the least recently used keys, including items without a loader. Keys without a TTL are
 	// evicted last. Keys under the prefix of an open mirror are never evicted. If that leaves no room, the write fails,
-	// as in a full Redis.
+	// as in a full Redis. If those two kinds of keys take nine tenths of the store and new items evict each other,
+	// nearcache.Health.Reason says so.
 	// Default 64 MiB; from 1 MiB.
 	MaxBytes int64
 }

@@ -118,6 +118,33 @@ func TestStoreEvictsKeysWithoutATTLLast(t *testing.T) {
 	})
 }
 
+func TestHealthReportsKeysWithoutATTLThatFillTheStore(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		client := open(t, mebibyte)
+		redis, err := client.Rueidis()
+		Check(t, err)
+		pages, lasting := cacheUnder(t, client, "pages"), Numbered("lasting", 200)
+		wantNoReason := func(when string) {
+			t.Helper()
+			if reason := client.Health().Reason; reason != "" {
+				t.Errorf("%s, Health.Reason is %q", when, reason)
+			}
+		}
+		for _, key := range lasting {
+			Check(t, redis.Do(t.Context(), redis.B().Set().Key(key).Value(page).Build()).Error())
+		}
+		wantNoReason("while keys without a TTL only evict each other")
+
+		fill(t, pages)
+		Mentions(t, errors.New(client.Health().Reason), "without a TTL", "embedded.Options.MaxBytes")
+
+		Check(t, redis.Do(t.Context(), redis.B().Del().Key(lasting[150:]...).Build()).Error())
+		wantNoReason("after half of the store was freed")
+		fill(t, pages)
+		wantNoReason("while items have half of the store")
+	})
+}
+
 // Small items enlarge the indexes, and the allocator rounds 33,000 bytes up by a quarter.
 func TestLiveHeapFollowsTheLimit(t *testing.T) {
 	const limit = 4 * mebibyte

@@ -22,6 +22,9 @@ type EmbeddedStore interface {
 
 	// Keep exempts the keys under a prefix from eviction, until release is called.
 	Keep(prefix string) (release func())
+
+	// Crowding says why the store has no room for new items, or returns "".
+	Crowding() string
 }
 
 // findEmbedded returns the store that an option connects to, or nil.

@@ -52,6 +52,19 @@ func (s *Server) changeKept(prefix string, callers int) {
 	}
 }
 
+// Crowding describes the problem if keys without a TTL, or those that Keep exempts, have filled the server, so that new
+// keys with a TTL evict each other. Otherwise it returns "".
+func (s *Server) Crowding() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.crowdedOut || !s.isCrowded() {
+		return ""
+	}
+	const format = "new items evict each other, because keys without a TTL take %d of the embedded store's %d bytes, " +
+		"and open mirrors keep %d: delete such keys, give them a TTL, or raise embedded.Options.MaxBytes"
+	return fmt.Sprintf(format, s.bytes-s.expiringBytes-s.keptBytes, s.maxBytes, s.keptBytes)
+}
+
 // The callers of the methods below hold s.mu.
 
 func (s *Server) keeps(key string) bool {
@@ -80,6 +93,7 @@ func (s *Server) charge(i *item) {
 		s.keptBytes += size
 	} else {
 		i.use = s.evictionQueue(i).PushBack(i)
+		s.expiringBytes += expiringSize(i)
 	}
 }
 
@@ -93,7 +107,22 @@ func (s *Server) discharge(i *item) {
 	} else {
 		s.evictionQueue(i).Remove(i.use)
 		i.use = nil
+		s.expiringBytes -= expiringSize(i)
 	}
+}
+
+// expiringSize returns the size of an item with a TTL, and 0 for any other.
+func expiringSize(i *item) int64 {
+	if i.ends == 0 {
+		return 0
+	}
+	return sizeOf(i.key, i.value)
+}
+
+// isCrowded reports whether the keys that are evicted last or never leave less than a tenth of the room to the others.
+func (s *Server) isCrowded() bool {
+	room := s.maxBytes - s.trackedBytes
+	return s.maxBytes > 0 && s.bytes-s.expiringBytes > room-room/10
 }
 
 // refusal returns the OOM error for a write that would not fit even after evicting every evictable key, or "" if the
@@ -127,10 +156,12 @@ func (s *Server) makeRoom(written *item) {
 			if oldest == written { // the item just written is the newest, so the list has no other
 				break
 			}
+			s.crowdedOut = s.crowdedOut || oldest.ends != 0
 			s.remove(oldest.place)
 			s.evicted++
 		}
 	}
+	s.crowdedOut = s.crowdedOut && s.isCrowded()
 }
 
 // memoryInfo returns the Memory section of INFO, or "" if there is no limit. A client that sees the LRU policy there

@@ -21,30 +21,32 @@ type Server struct {
 	started time.Time
 	running sync.WaitGroup
 
-	mu           sync.Mutex
-	keys         map[place]*item
-	slots        []*item        // all items; the cursor of SCAN is an index into it
-	mostKeys     int            // the peak of len(keys) since the last shrinkIndexes
-	evictable    [2]list.List   // LRU lists of *item: those with a TTL, and those without
-	kept         map[string]int // prefixes that Keep exempts from eviction, with a reference count
-	keptBytes    int64
-	expiries     expiries
-	alarm        *time.Timer // fires when the next key expires; nil until a key has had a TTL
-	bytes        int64       // the estimated heap of all items: see sizeOf
-	maxBytes     int64
-	connections  map[*connection]struct{}
-	scripts      map[string]script // for EVALSHA: the scripts that EVAL has sent, by SHA-1
-	tracked      trackingTable
-	trackedBytes int64
-	maxTracked   int
-	disabled     map[string]bool
-	dialled      int
-	changes      int
-	expired      int
-	evicted      int
-	full         bool
-	loading      bool
-	closed       bool
+	mu            sync.Mutex
+	keys          map[place]*item
+	slots         []*item        // all items; the cursor of SCAN is an index into it
+	mostKeys      int            // the peak of len(keys) since the last shrinkIndexes
+	evictable     [2]list.List   // LRU lists of *item: those with a TTL, and those without
+	crowdedOut    bool           // a key with a TTL was evicted, and isCrowded has held since
+	expiringBytes int64          // the size of the items in evictable[0]
+	kept          map[string]int // prefixes that Keep exempts from eviction, with a reference count
+	keptBytes     int64
+	expiries      expiries
+	alarm         *time.Timer // fires when the next key expires; nil until a key has had a TTL
+	bytes         int64       // the estimated heap of all items: see sizeOf
+	maxBytes      int64
+	connections   map[*connection]struct{}
+	scripts       map[string]script // for EVALSHA: the scripts that EVAL has sent, by SHA-1
+	tracked       trackingTable
+	trackedBytes  int64
+	maxTracked    int
+	disabled      map[string]bool
+	dialled       int
+	changes       int
+	expired       int
+	evicted       int
+	full          bool
+	loading       bool
+	closed        bool
 }
 
 // New returns an empty server.
