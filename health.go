@@ -52,9 +52,10 @@ type Health struct {
 	// Bypasses has the caches on which SetBypass is in effect, by name. They do not affect Ready.
 	Bypasses map[string]Bypass
 
-	// Serving says whether reads can be answered: by Redis or, while it is unavailable, by the loader of each cache. A
-	// client with only mirrors serves while their copies answer. No client serves before its mirrors have loaded. A
-	// client may be serving without being ready. Readiness probes use this field: see Client.HealthHandler.
+	// Serving says whether reads can be answered: by Redis or, while it is unavailable, by the loader of each cache
+	// that this node has read. A client with only mirrors serves while their copies answer. No client serves before its
+	// mirrors have loaded. A client may be serving without being ready. Readiness probes use this field: see
+	// Client.HealthHandler.
 	Serving bool
 }
 
@@ -155,19 +156,35 @@ func (c *client) serves(mirrors node.MirrorHealth) bool {
 	caches := c.node.Caches.All()
 	if c.node.Closed() || mirrors.Unloaded {
 		return false
-	} else if len(caches) == 0 && mirrors.Answers {
+	}
+	onlyMirrors := mirrors.Open && !slices.ContainsFunc(caches, countsForServing)
+	if onlyMirrors && mirrors.Answers {
 		return true
 	}
 	all := c.node.Servers.All()
 	if s := c.node.Servers.Uncovered(); s != nil {
 		all = append(slices.Clone(all), s)
 	}
-	lacksLoader := func(entry *node.Cache) bool { return !entry.LoaderInfo.HasLoader() }
-	loaded := len(caches) > 0 && !slices.ContainsFunc(caches, lacksLoader)
+	loaded := len(caches) > 0 && !onlyMirrors && !slices.ContainsFunc(caches, lacksLoader)
 	return !slices.ContainsFunc(all, func(s *servers.Server) bool {
 		failing := c.options.OnDisconnect == FailReads && !s.Degraded() && !s.Shard.Live() && !s.Tracking.Switching()
 		return failing || !loaded && !s.AnswersReads()
 	})
+}
+
+// countsForServing is false for a cache without a loader that nobody has read. Its readers may bring their own, and a
+// node that fails its probe would never get the read that shows it.
+func countsForServing(entry *node.Cache) bool {
+	return entry.LoaderInfo.HasLoader() || lacksLoader(entry)
+}
+
+// lacksLoader reports whether this node has read a cache without a loader, and never with one.
+func lacksLoader(entry *node.Cache) bool {
+	if dropIn, ok := entry.Member.(dropInMember); ok {
+		reads := dropIn.Replies().Counts()
+		return reads.Misses+reads.Bypassed+reads.Uncached > 0
+	}
+	return entry.LoaderInfo.WasRead() && !entry.LoaderInfo.HasLoader()
 }
 
 // HealthHandler returns a handler for readiness probes. It answers 200 if Health.Serving is true, and 503 otherwise.
@@ -178,8 +195,9 @@ func (c *client) serves(mirrors node.MirrorHealth) bool {
 //
 // It answers GET and HEAD without asking Redis. The reason may include the server's address, so do not expose it to the
 // public. While Redis is unavailable, every node whose caches have loaders answers 200, because otherwise no node would
-// be left. A cache without Config.Load has a loader from its first GetFunc on this node. The field "ready" says whether
-// L1 is coherent. Neither state is a reason to restart a node.
+// be left. A cache lacks a loader only if this node has read it without one, and never with GetFunc. So a new node
+// without loaders answers 200 until its first read. The field "ready" says whether L1 is coherent. Neither state is a
+// reason to restart a node.
 func (c *Client) HealthHandler() http.Handler { return c.core.HealthHandler() }
 
 func (c *client) HealthHandler() http.Handler {

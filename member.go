@@ -194,12 +194,14 @@ func (m *member) noteKey(key string) {
 	m.Node.WarnOfDoubledPrefix(key, m.feed.itemPrefix, slog.String("cache", m.Keys.Cache), &m.prefixWarned)
 }
 
-// noteMiss logs likely mistakes of the program after a miss in L1: a key with the prefix, or a forgotten loader.
+// noteMiss records a miss in L1 for Health.Serving. It also logs likely mistakes of the program: a key with the prefix,
+// or a forgotten loader.
 //
 // Without Config.Load, every read of an uncached item returns ErrNotFound, as if the row did not exist. That may be
 // intended, so the log line has the level Info. The error cannot carry the advice, because programs compare ErrNotFound
 // with ==.
 func (m *member) noteMiss(key string, err error) {
+	m.entry.LoaderInfo.NoteRead()
 	m.noteKey(m.Keys.User(key))
 	if m.entry.LoaderInfo.HasLoader() || m.loaderNoted.Load() {
 		return

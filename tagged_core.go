@@ -199,6 +199,7 @@ func (t *tagged) read(
 	p, reader := t.items.reads, t.reader(o, load != nil)
 	var place tags.Place
 	if err := t.index.LocateItem(ctx, key, reader, &place); err != nil {
+		t.items.member.entry.LoaderInfo.NoteRead()
 		return nil, readthrough.Result{Err: err}
 	}
 	if place.KnownMiss {
@@ -238,6 +239,8 @@ func (t *tagged) getMany(
 		unlocated.add(keys[i], err)
 		if err == nil {
 			located = append(located, locations[i])
+		} else {
+			t.items.member.entry.LoaderInfo.NoteRead()
 		}
 	}
 	report := t.items.reads.GetMany(ctx, located, reader.Options, byUserKey{items})

@@ -65,6 +65,19 @@ func TestANodeServesWhileItsMirrorAnswersUnderStaleLimit(t *testing.T) {
 	})
 }
 
+// Such a cache writes the mirror's items.
+func TestAnUnreadCacheLeavesServingToTheMirror(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := start(t, items{"k": "v"}, staleFor(time.Minute))
+		StringCache(t, f.client, nil)
+		f.redis.Kill()
+		time.Sleep(30 * time.Second)
+		f.wantServing(true)
+		time.Sleep(31 * time.Second)
+		f.wantServing(false)
+	})
+}
+
 func TestStatsNameTheCauseOfFailedReads(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault   func(*fixture)

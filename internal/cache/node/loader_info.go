@@ -11,6 +11,7 @@ type LoaderInfo struct {
 	Configured bool
 
 	getFunc atomic.Bool
+	read    atomic.Bool
 }
 
 // NoteGetFunc records that a reader has passed its own loader to GetFunc. Only the first call writes to memory, because
@@ -23,3 +24,13 @@ func (i *LoaderInfo) NoteGetFunc() {
 
 // HasLoader reports whether reads load the items that Redis lacks.
 func (i *LoaderInfo) HasLoader() bool { return i.Configured || i.getFunc.Load() }
+
+// NoteRead records that this node has read the cache. A hit need not call it, because the first read is a miss.
+func (i *LoaderInfo) NoteRead() {
+	if !i.read.Load() {
+		i.read.Store(true)
+	}
+}
+
+// WasRead reports whether NoteRead has been called. Until then, nobody knows whether readers bring their own loader.
+func (i *LoaderInfo) WasRead() bool { return i.read.Load() }

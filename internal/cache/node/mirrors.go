@@ -31,6 +31,7 @@ type Mirror struct {
 
 // A MirrorHealth is what a mirror contributes to Client.Health.
 type MirrorHealth struct {
+	Open     bool   // set by Mirrors.Health if the node has a mirror
 	Unloaded bool   // the mirror is open, but its first scan of Redis has not finished
 	Answers  bool   // default reads are answered without Redis
 	Failure  string // why the mirror is out of sync, or ""
@@ -106,7 +107,7 @@ func (ms *Mirrors) close(ctx context.Context) (err error) {
 // Health combines the health of all mirrors. Answers is false if there are none.
 func (ms *Mirrors) Health() MirrorHealth {
 	mirrors := ms.all()
-	all := MirrorHealth{Answers: len(mirrors) > 0}
+	all := MirrorHealth{Open: len(mirrors) > 0, Answers: len(mirrors) > 0}
 	for _, m := range mirrors {
 		h := m.Health()
 		if h.Unloaded && !all.Unloaded || all.Failure == "" {

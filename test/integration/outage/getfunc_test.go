@@ -96,6 +96,55 @@ func TestGetFuncKeepsANodeInService(t *testing.T) {
 	})
 }
 
+func (n funcNode) wantServing(t *testing.T, want bool, when string) {
+	t.Helper()
+	if got := n.client.Health().Serving; got != want {
+		t.Errorf("Serving is %v %s", got, when)
+	}
+}
+
+func TestAnUnreadCacheKeepsANodeInService(t *testing.T) {
+	for name, read := range map[string]func(context.Context, funcCache){
+		"Get":     func(ctx context.Context, c funcCache) { _, _ = c.Get(ctx, "7/k") },
+		"GetMany": func(ctx context.Context, c funcCache) { _, _ = c.GetMany(ctx, []string{"7/k"}) },
+	} {
+		onFuncNodes(t, name+" in the outage", func(t *testing.T, n funcNode) {
+			Check(t, n.cache.Set(t.Context(), "7/k", "v"))
+			Check(t, n.cache.Delete(t.Context(), "7/k"))
+			n.cutOff(t, func() {
+				time.Sleep(5 * time.Second)
+				n.wantServing(t, true, "before the first read")
+				read(t.Context(), n.cache)
+				n.wantServing(t, false, "after a read without a loader")
+			})
+		})
+		onFuncNodes(t, name+" before the outage", func(t *testing.T, n funcNode) {
+			Check(t, n.cache.Set(t.Context(), "7/k", "v"))
+			read(t.Context(), n.cache)
+			n.cutOff(t, func() {
+				time.Sleep(5 * time.Second)
+				n.wantServing(t, false, "after a read without a loader")
+			})
+		})
+	}
+}
+
+func TestAnUnreadDropInClientKeepsANodeInService(t *testing.T) {
+	onFuncNodes(t, "", func(t *testing.T, n funcNode) {
+		redis, err := n.client.Rueidis()
+		Check(t, err)
+		n.cutOff(t, func() {
+			time.Sleep(5 * time.Second)
+			n.wantServing(t, true, "before the first read")
+		})
+		_ = redis.DoCache(t.Context(), redis.B().Get().Key(Prefix+"k").Cache(), time.Minute)
+		n.cutOff(t, func() {
+			time.Sleep(5 * time.Second)
+			n.wantServing(t, false, "after a read")
+		})
+	})
+}
+
 func TestAFailedSetDeletesWhatGetFuncLoads(t *testing.T) {
 	onFuncNodes(t, "", func(t *testing.T, n funcNode) {
 		n.reads(t, "7/k", "old", "old")
