@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/cache/tags"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/relay"
@@ -177,6 +178,9 @@ const forgottenFor = 30 * 24 * time.Hour
 // Options.MaxStaleness. Only a node that is cut off from Redis may still return a last good value. Once it reaches
 // Redis again, it checks what was forgotten in the last 30 days before FailSafe returns anything.
 //
+// Forget erases an item of a Tagged cache only if this client has opened that cache. Otherwise it returns nil, and logs
+// a warning if it finds the item's tags in Redis.
+//
 // An error says what may be left, with a KeyError for each of several keys. It is safe to call Forget again.
 //
 // Invalidate and Delete cost less, but leave two things behind. One is the fail-safe values on other nodes, if the
@@ -204,7 +208,45 @@ func (c *client) Forget(ctx context.Context, keys ...string) error {
 			}))
 		}
 	}
+	if err == nil {
+		c.warnOfUnopenedTagged(ctx, keys)
+	}
 	return err
+}
+
+// warnOfUnopenedTagged warns if Redis lists the tags of an item that Forget could not erase, because this client has not
+// opened its Tagged cache. That cache's prefix is unknown, so the check tries the likely ones.
+func (c *client) warnOfUnopenedTagged(ctx context.Context, keys []string) {
+	open := lists.Set(lists.Map(c.taggedCaches(), (*tagged).prefix))
+	var registries []string
+	for _, key := range keys {
+		for _, prefix := range c.likelyPrefixes(key) {
+			if !open[prefix] {
+				registries = append(registries, tags.RegistryKey(prefix+tagsPrefix, key[len(prefix):]))
+			}
+		}
+	}
+	if c.node.Remote.FindsAny(ctx, registries) {
+		c.node.WarnOnce("nearcache: a key of Forget names an item of a Tagged cache that this client has not opened, " +
+			"so the item is not erased: call NewTagged on this client, and then Forget again")
+	}
+}
+
+// likelyPrefixes returns the beginnings of a Redis key that may be a cache's prefix: those in Options.Prefixes, and the
+// first few that end with a colon. It leaves out those outside Options.Prefixes, which the ACL may deny.
+func (c *client) likelyPrefixes(key string) []string {
+	const mostColons = 4
+	prefixes := lists.Filter(c.options.Prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+	parts := strings.SplitAfterN(key, ":", mostColons+1)
+	var prefix string
+	for _, part := range parts[:len(parts)-1] {
+		prefix += part
+		allowed := len(c.options.Prefixes) == 0 || lists.UnderOneOf(prefix, c.options.Prefixes)
+		if allowed && !slices.Contains(prefixes, prefix) {
+			prefixes = append(prefixes, prefix)
+		}
+	}
+	return prefixes
 }
 
 // Flush empties L1 on this node, for all caches. With Options.Bus it does so on every node. Use Flush when you cannot

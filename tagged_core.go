@@ -39,6 +39,9 @@ type tagRole struct {
 
 const itemsPrefix = "item:"
 
+// tagsPrefix follows Config.Prefix in the Redis keys of tags.
+const tagsPrefix = "tag:"
+
 func openTagged(owner *Client, config erasedConfig, tagsOf func(key string) []string) (taggedCore, error) {
 	client := clientOf(owner)
 	switch {
@@ -69,7 +72,7 @@ func openTagged(owner *Client, config erasedConfig, tagsOf func(key string) []st
 		Tags:     tagsOf,
 		Node:     n,
 		Items:    keycodec.Space{Cache: config.Name, Prefix: config.Prefix + itemsPrefix},
-		TagKeys:  keycodec.Space{Cache: config.Name + " tags", Prefix: config.Prefix + "tag:"},
+		TagKeys:  keycodec.Space{Cache: config.Name + " tags", Prefix: config.Prefix + tagsPrefix},
 		LeaseTTL: config.withDefaults().LoadTimeout + client.options.RemoteTimeout,
 		Restores: config.loads(),
 		Embedded: n.Embedded != nil,

@@ -53,7 +53,10 @@ func namesIn(tagging string) (names []string) {
 	return names
 }
 
-func (x *Index) registryKey(key string) string { return x.TagKeys.Full(ownName(key)) }
+// RegistryKey returns the Redis key that lists the taggings of an item. tagsPrefix is the prefix of Index.TagKeys.
+func RegistryKey(tagsPrefix, key string) string { return tagsPrefix + ownName(key) }
+
+func (x *Index) registryKey(key string) string { return RegistryKey(x.TagKeys.Prefix, key) }
 
 // Register records the tags of items in Redis before loaded values are stored at their locations, so that other
 // releases can find and delete those values. It skips an item while the circuit breaker of its registry key's server is

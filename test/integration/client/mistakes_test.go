@@ -282,3 +282,39 @@ func TestFirstMissWithoutALoaderIsNoted(t *testing.T) {
 		})
 	}
 }
+
+func TestForgetOfAnUnopenedTaggedItemIsLogged(t *testing.T) {
+	t.Parallel()
+	const item = "7/" + secretKey
+	for _, prefix := range []string{Prefix, Prefix + "shop:orders:"} {
+		RunVirtual(t, prefix, func(t *testing.T) {
+			job, server, logs := openLogged(t, nil)
+			config := nearcache.Config[string]{Prefix: prefix}
+			service := newTagged(t, Open(t, OptionsFor(server)), config)
+			Check(t, service.Set(t.Context(), item, "personal"))
+			Check(t, job.Forget(t.Context(), prefix+"7/other", Prefix+"plain:1"))
+			wantWarnings(t, logs)
+
+			Check(t, job.Forget(t.Context(), prefix+"7/other", prefix+item))
+			wantWarnings(t, logs, "a Tagged cache that this client has not opened")
+		})
+		RunVirtual(t, prefix+" open", func(t *testing.T) {
+			client, _, logs := openLogged(t, nil)
+			Check(t, newTagged(t, client, nearcache.Config[string]{Prefix: prefix}).Set(t.Context(), item, "personal"))
+			Check(t, client.Forget(t.Context(), prefix+item))
+			wantWarnings(t, logs)
+		})
+	}
+}
+
+func TestForgetWorksIfRedisRefusesToLookForTags(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		client := Open(t, OptionsFor(server))
+		server.Server.Disable("PTTL")
+		Check(t, client.Forget(t.Context(), Prefix+"k"))
+		if health := client.Health(); !health.Serving || health.Reason != "" {
+			t.Errorf("%+v", health)
+		}
+	})
+}
