@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
@@ -138,6 +139,7 @@ func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline t
 			return err
 		}
 	}
+	var deleted atomic.Int64 // the servers are scanned at once
 	scan := l2.Sweep{Prefix: sweep.Prefix, Deadline: deadline, Delete: func(batch l2.Batch) error {
 		keys := slices.DeleteFunc(batch.Keys, func(key string) bool {
 			return !lists.UnderOneOf(key, sweep.Scopes) || l2.IsTombstone(key) || !pattern.MatchString(key)
@@ -145,7 +147,8 @@ func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline t
 		if len(keys) == 0 {
 			return nil
 		}
-		_, err := batch.Unlink(ctx, keys)
+		removed, err := batch.Unlink(ctx, keys)
+		deleted.Add(removed)
 		if err == nil {
 			// Announce the keys on the bus. Ignore a failure: with RequireBus, Swept clears L1 on all nodes after the
 			// scan.
@@ -159,6 +162,7 @@ func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline t
 	done, err := c.node.Remote.Scanner.Sweep(ctx, &scan)
 	encoded, _ := json.Marshal(scan.Cursors) // cannot fail: it holds only strings and numbers
 	sweep.Cursor = string(encoded)
+	sweep.Deleted = deleted.Load()
 	if done {
 		err = errs.Join(markEmptied(), c.node.Remote.Swept(ctx))
 		sweep.Done = err == nil

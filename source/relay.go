@@ -35,7 +35,8 @@ type Options struct {
 	// transaction. Default 5 s; from 10 ms to 1 minute.
 	DeliveryTimeout time.Duration
 
-	// Logger gets a line when deliveries begin to fail, and one when they succeed again. Default slog.Default().
+	// Logger gets a line when deliveries begin to fail, and one when they succeed again. It also gets the cause and the
+	// count when keys are deleted by a template's pattern. Default slog.Default().
 	Logger *slog.Logger
 }
 

@@ -168,6 +168,7 @@ func (r *router) step(ctx context.Context) (*relay.Sweep, error) {
 	if err = r.client.Step(ctx, sweep, time.Now().Add(r.options.DeliveryTimeout)); err != nil || ctx.Err() != nil {
 		lease = 0
 	}
+	logTemplateDeletion(ctx, r.options.Logger, sweep)
 	query, cancel = context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
 	defer cancel()
 	if slices.ContainsFunc(r.lostPrefixes(claims), func(prefix string) bool {

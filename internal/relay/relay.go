@@ -45,6 +45,8 @@ type Sweep struct {
 	Cursor string // where the scan continues; empty at the start
 	First  bool   // no step has been saved, or another relay made the last one
 	Done   bool
+
+	Deleted int64 // how many keys Client.Step has deleted; it is not saved between steps
 }
 
 // A Client is the nearcache client through which a relay invalidates keys.

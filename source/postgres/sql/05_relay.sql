@@ -259,7 +259,8 @@ END $$;
 CREATE OR REPLACE FUNCTION nearcache.try_sweep_altered(OUT is_complete boolean)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '100ms' AS $$
 DECLARE
-	w record;
+	w     record;
+	cause text;
 BEGIN
 	is_complete := true;
 	FOR w IN
@@ -278,7 +279,11 @@ BEGIN
 			SELECT FROM nearcache.files_of(w.relation) JOIN pg_class ON oid = relation
 			WHERE CASE WHEN file <> ALL (w.files) THEN file <> relation OR relkind = 'f' OR pg_relation_size(relation) > 0 END)
 		THEN
-			PERFORM nearcache.add_sweep(prefix, pattern) FROM unnest(w.prefixes, w.patterns) t (prefix, pattern);
+			cause := CASE -- an empty group, which changes no match; relays log it
+				WHEN NOT EXISTS (SELECT FROM pg_class WHERE oid = w.relation) THEN '(?P<table>)'
+				WHEN 0 = ANY (w.files) AND 0 <> ALL (w.current_files) THEN '(?P<triggers>)'
+				ELSE '(?P<partition>)' END;
+			PERFORM nearcache.add_sweep(prefix, pattern || cause) FROM unnest(w.prefixes, w.patterns) t (prefix, pattern);
 		END IF;
 		UPDATE nearcache.watches SET files = w.current_files WHERE (schema_name, table_name) = (w.schema_name, w.table_name);
 	END LOOP;
