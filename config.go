@@ -102,7 +102,7 @@ type Config[V any] struct {
 	// DetachedRefresh runs background loads without the context values of any request. Those are the loads that no
 	// reader waits for: RefreshAhead, StaleWhileRevalidate, RefreshInvalidated and Shadow start them. Set it if the
 	// loader needs only its key, and takes the tenant from that key. Default false: a refresh gets the values of the
-	// reader that started it, and shares that request's pointers. Not with RequestScoped.
+	// reader that started it, and shares that request's pointers and maps. Not with RequestScoped.
 	//
 	// Such a loader gets nil for every value, including loggers, baggage and transactions, and its result is used. Its
 	// span stays in the trace of the read that caused it. Refreshes with LoadMany always share batches, and none runs

@@ -4,13 +4,14 @@ import (
 	"hash/maphash"
 	"slices"
 	"sync"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
 // A Batch is the Origin of one background load for one or more readers. It has the context values that outlive a
 // request and are equal for all readers. After Keys.Detach, it has no values.
 type Batch struct {
 	Readers []*Request
-	Many    bool // the load is a refresh with LoadMany, so it gets no map or slice
 
 	found sync.Map // context key to value, because a loader may repeat a lookup for each item
 }
@@ -49,7 +50,7 @@ func (b *Batch) find(key any) value {
 			return value{kind: unavailable}
 		}
 	}
-	return first.forLoad(b.Many)
+	return first
 }
 
 // Outdated reports whether the readers must be regrouped: loaders now look up a context key not compared or not copied.
@@ -62,11 +63,11 @@ func (b *Batch) Untried() bool {
 	return !b.Readers[0].keys.loaded.Load() && slices.ContainsFunc(b.Readers, (*Request).hidesValues)
 }
 
-// ForBatch marks a LoadMany refresh: only loads within the call get the context's maps and slices. Call it first.
-func (r *Request) ForBatch() { r.forBatch = true }
-
 // Expected returns the context keys that the next load will probably look up.
 func (r *Request) Expected() KeySet { return r.keys.expected() }
+
+// Predictable reports whether a load has succeeded, so that Expected can tell which requests may share a Batch.
+func (r *Request) Predictable() bool { return r.keys.succeeded.Load() }
 
 // Lasts reports whether the request's values under these context keys stay usable for a load after the call returns.
 func (r *Request) Lasts(keys KeySet) bool {
@@ -81,18 +82,10 @@ func (r *Request) Lasts(keys KeySet) bool {
 	return !r.Scoped() && !r.lacksCopy()
 }
 
-// Obstacles returns the context keys that keep a load from running in the background: those with a transaction or a
-// connection, and those with a map or a slice.
-func (r *Request) Obstacles() (connections, containers []any) {
-	for _, key := range r.keys.read.all() {
-		switch of := r.peek(key).kind; {
-		case of.isConnection():
-			connections = append(connections, key)
-		case of == container && !r.keys.scoped.Load():
-			containers = append(containers, key)
-		}
-	}
-	return connections, containers
+// Connections returns the context keys that loaders look up, and under which the request has a transaction or a
+// connection.
+func (r *Request) Connections() []any {
+	return lists.Filter(r.keys.read.all(), func(key any) bool { return r.peek(key).kind.isConnection() })
 }
 
 // A Group is a hash of context values. Requests with the same Group can probably share a Batch.
@@ -100,8 +93,11 @@ type Group uint64
 
 var groupSeed = maphash.MakeSeed()
 
-// Group hashes the request's values under some context keys. It reports false if a value cannot be compared.
-func (r *Request) Group(keys KeySet) (_ Group, ok bool) {
+// OwnGroup returns a Group that no other request has.
+func (r *Request) OwnGroup() Group { return Group(maphash.Comparable(groupSeed, r)) }
+
+// Group hashes the request's values under some context keys. It returns OwnGroup if a value cannot be compared.
+func (r *Request) Group(keys KeySet) Group {
 	var hash maphash.Hash
 	hash.SetSeed(groupSeed)
 	for i, key := range r.keys.in(keys) {
@@ -111,12 +107,12 @@ func (r *Request) Group(keys KeySet) (_ Group, ok bool) {
 		}
 		identity := v.identity()
 		if identity == nil {
-			return 0, false
+			return r.OwnGroup()
 		}
 		maphash.WriteComparable(&hash, i)
 		maphash.WriteComparable(&hash, identity)
 	}
-	return Group(hash.Sum64()), true
+	return Group(hash.Sum64())
 }
 
 // Differences returns those of the context keys under which the two requests have different values.

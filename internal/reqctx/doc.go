@@ -9,7 +9,7 @@
 //   - Transactions and pooled objects cannot be copied. A [Load] that takes one is cancelled when the caller leaves.
 //
 // Readers share a [Batch] if they have equal values for the keys that the last load has looked up. Maps and slices are
-// never compared: a batch that needs one runs inside a reader's call. After [Keys.Detach], background loads get no
+// never compared: a request shares no batch if the loader reads one. After [Keys.Detach], background loads get no
 // values, so all readers can share a batch.
 //
 // A Load's result is discarded ("spoiled") if the loader missed a value that it asked for, or held one for too long.

@@ -27,14 +27,6 @@ var baggageMembers = reflect.TypeFor[baggage.Baggage]().Field(0).Type
 
 type baggageText string
 
-// forLoad marks a map or a slice as usable only during its request's call, if the load is a refresh with LoadMany.
-func (v value) forLoad(isBatch bool) value {
-	if isBatch && v.kind == plain && v.identity() == nil {
-		v.kind = container
-	}
-	return v
-}
-
 // agrees reports whether a loader would return the same result with either of two context values.
 func (v value) agrees(other value) bool {
 	if !v.kind.counts() && !other.kind.counts() {

@@ -14,6 +14,8 @@ type Keys struct {
 	scoped atomic.Bool   // every load ends with its caller, as with RequestScoped
 	loaded atomic.Bool   // a loader has returned, so read probably lists every context key that it needs
 
+	succeeded atomic.Bool // a load has succeeded, and so has set last
+
 	missed func(key any) // the argument of Detach; nil without Config.DetachedRefresh
 }
 

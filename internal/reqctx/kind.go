@@ -20,7 +20,6 @@ const (
 	incidental  kind = iota // nil or an OpenTelemetry span, which cannot affect a loader's result
 	logger                  // cannot affect the result either, but a loader may fail without it
 	plain                   // an ordinary value, which stays valid after its request
-	container               // a map or a slice in a refresh batch: the request may change it after the call
 	pooled                  // an object that a web framework reuses for another request
 	connection              // a database connection, which ends with its request and runs one query at a time
 	transaction             // a connection whose writes may be rolled back
@@ -32,7 +31,7 @@ const (
 func (k kind) counts() bool { return k >= plain }
 
 // endsWithRequest reports whether a load may use such a value only while its caller waits.
-func (k kind) endsWithRequest() bool { return k == container || k == pooled || k.isConnection() }
+func (k kind) endsWithRequest() bool { return k == pooled || k.isConnection() }
 
 func (k kind) isConnection() bool { return k == connection || k == transaction }
 

@@ -171,7 +171,10 @@ func (l *Load) spoil() {
 
 // Succeeded records the loader's context keys as those that later loads are expected to look up. A failed load records
 // none, because it may have stopped early, or logged its error with values that other loads ignore.
-func (l *Load) Succeeded() { l.keys.last.Store(l.read.Load()) }
+func (l *Load) Succeeded() {
+	l.keys.last.Store(l.read.Load())
+	l.keys.succeeded.Store(true)
+}
 
 // Value implements context.Context.
 func (l *Load) Value(key any) any {
@@ -197,8 +200,6 @@ func (l *Load) take(key any) value {
 	v := l.origin.take(key)
 	if v.kind.isConnection() {
 		l.connected.Store(true)
-	}
-	if v.kind.isConnection() || v.kind == container {
 		l.exclusive.Store(true)
 	}
 	if v.kind.endsWithRequest() && !l.holdCaller() {

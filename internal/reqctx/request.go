@@ -16,7 +16,6 @@ type Request struct {
 	deadline time.Time       // of the caller, or zero
 	done     <-chan struct{} // of the caller
 	outer    *Load           // the load whose loader makes this nested call, or nil
-	forBatch bool            // see ForBatch
 
 	mu      sync.Mutex
 	copies  []entry
@@ -83,7 +82,7 @@ func (r *Request) release() (holders []*Load) {
 
 // Value returns nil instead of a value that ends with the request, such as a transaction. Only a Load gets those.
 func (r *Request) Value(key any) any {
-	if v := r.peek(key); v.kind <= container {
+	if v := r.peek(key); v.kind <= plain {
 		return v.data
 	}
 	return nil
@@ -127,7 +126,7 @@ func (r *Request) peek(key any) value {
 	if outer != nil {
 		v = outer.origin.peek(key)
 	}
-	return v.forLoad(r.forBatch)
+	return v
 }
 
 func (r *Request) take(key any) value {
@@ -138,7 +137,7 @@ func (r *Request) take(key any) value {
 	} else if isHidden {
 		r.outer.take(key) // the outer load hides this value, so its result must be discarded too
 	}
-	return v.forLoad(r.forBatch)
+	return v
 }
 
 func (r *Request) hold(l *Load) bool {
@@ -185,8 +184,7 @@ func (r *Request) Scoped() bool {
 			return true
 		}
 	}
-	// In the background, a batch would get nil for a map or a slice, and the loader might panic.
-	return r.keys.scoped.Load() || r.forBatch && r.mayUse(func(k kind) bool { return k == container })
+	return r.keys.scoped.Load()
 }
 
 // needsCaller reports whether a load that begins after the call has returned would probably lack a context value.
@@ -223,14 +221,12 @@ func (r *Request) UsesConnection() bool {
 }
 
 // HoldsConnection reports whether the request's loads may use its own transaction or connection.
-func (r *Request) HoldsConnection() bool { return r.mayUse(kind.isConnection) }
-
-// mayUse reports whether is accepts the kind of a context value that loaders look up; before the first load, of any.
-func (r *Request) mayUse(is func(kind) bool) bool {
-	wasUsed := slices.ContainsFunc(r.keys.read.all(), func(key any) bool { return is(r.peek(key).kind) })
-	return wasUsed || !r.keys.loaded.Load() && r.anyOutward(func(caller *Request) bool {
-		return slices.ContainsFunc(caller.copies, func(e entry) bool { return is(e.value.forLoad(r.forBatch).kind) })
-	})
+// Until the cache's first load has returned, any such value in the context counts.
+func (r *Request) HoldsConnection() bool {
+	hasConnection := func(caller *Request) bool {
+		return slices.ContainsFunc(caller.copies, func(e entry) bool { return e.value.kind.isConnection() })
+	}
+	return r.UsesConnection() || !r.keys.loaded.Load() && r.anyOutward(hasConnection)
 }
 
 // Serial reports whether the request's loads must not overlap, because they may share a connection.

@@ -43,9 +43,7 @@ func (p *Pipeline) Refresh(ctx context.Context, origin reqctx.Origin, keys []str
 	batch := lists.Map(keys, func(key string) keyRead { return keyRead{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}} })
 	pl.origin = origin
 	r := &read{Pipeline: p, plan: pl, ctx: ctx, span: trace.SpanContextFromContext(ctx)}
-	if origin == nil {
-		r.caller.request = p.borrowForRefresh(ctx, caller)
-	} else {
+	if origin != nil {
 		r.ctx = inflight.Outside(ctx)
 	}
 	r.runStages(batch)

@@ -67,22 +67,13 @@ func (p *Pipeline) refreshHits(ctx context.Context, due []DueItem, caller Loader
 	if len(claimed) == 0 {
 		return nil
 	}
-	request := p.borrowForRefresh(ctx, caller)
+	request := p.Contexts.Borrow(ctx)
 	defer request.Leave()
 	p.Refresher.Schedule(request, claimed, caller)
 	if !p.Contexts.Detached() && request.Scoped() && !request.UsesConnection() {
 		return claimed
 	}
 	return nil
-}
-
-// borrowForRefresh returns the context values of a reader that starts a refresh.
-func (p *Pipeline) borrowForRefresh(ctx context.Context, caller Loader) *reqctx.Request {
-	request := p.Contexts.Borrow(ctx)
-	if p.LoadMany != nil && caller == nil {
-		request.ForBatch()
-	}
-	return request
 }
 
 // refreshInCall refreshes items inside a reader's call, for loaders that cannot run in the background. The reader

@@ -22,17 +22,16 @@ type Advisor struct {
 const remedy = ": set Config.DetachedRefresh if the loader needs only its key"
 
 func (a *Advisor) splitBatches(keys []any) {
-	a.advise("nearcache: a context value splits refresh batches: the loader reads it, and it differs between readers"+remedy, keys)
+	a.advise("nearcache: a context value splits refresh batches: the loader reads it, "+
+		"and it differs between readers or holds a map or a slice"+remedy, keys)
 }
 
 func (a *Advisor) stoppedLoads(keys []any) {
 	a.advise("nearcache: a context value keeps RefreshInvalidated from loading: the loader reads it, and only readers have it"+remedy, keys)
 }
 
-func (a *Advisor) stoppedRefreshes(connections, containers []any) {
-	a.advise("nearcache: a context value keeps its reader from refreshing: let the loader use the pool, not that connection", connections)
-	a.advise("nearcache: a context value splits refresh batches, and readers wait for them: the loader reads it, "+
-		"and it is or holds a map, a slice or a function"+remedy, containers)
+func (a *Advisor) stoppedRefreshes(keys []any) {
+	a.advise("nearcache: a context value keeps its reader from refreshing: let the loader use the pool, not that connection", keys)
 }
 
 // MissedByNested warns that a detached refresh was discarded, because another cache's loader looked up a context key

@@ -60,6 +60,7 @@ type scheduled struct {
 	item    readthrough.DueItem
 	request *reqctx.Request
 	keys    reqctx.KeySet // the context keys whose values chose the item's batch
+	apart   bool          // no load had succeeded yet, so the batch has only this request's items
 }
 
 // Schedule implements readthrough.Refresher. Items share a batch only if their readers' contexts have equal values for
@@ -82,23 +83,29 @@ func (a *Ahead) Schedule(request *reqctx.Request, items []readthrough.DueItem, l
 }
 
 // schedule puts items into batches, grouped by the reader's values for keys. Those are the context keys that the loader
-// is expected to look up.
+// is expected to look up. They are unknown until a load has succeeded, so each request has its own batch until then.
 func (a *Ahead) schedule(request *reqctx.Request, items []readthrough.DueItem, load readthrough.Loader, keys reqctx.KeySet) {
-	how, ok := grouping{alone: true}, request.Lasts(keys)
-	if ok && a.usesLoadMany(load) {
-		how = grouping{delay: linger}
-		how.group, ok = request.Group(keys)
-	}
-	if !ok {
-		a.Advisor.stoppedRefreshes(request.Obstacles())
+	if !request.Lasts(keys) {
+		a.Advisor.stoppedRefreshes(request.Connections())
 		a.end(items, make([]time.Duration, len(items))) // the next hit tries again
 		return
+	}
+	s := scheduled{request: request, keys: keys}
+	var how grouping
+	switch {
+	case !a.usesLoadMany(load):
+		how = grouping{alone: true}
+	case request.Predictable():
+		how = grouping{group: request.Group(keys), delay: linger}
+	default:
+		how = grouping{group: request.OwnGroup(), delay: linger}
+		s.apart = true
 	}
 	if rival, splits := a.batcher.rival(how.group); splits && !how.alone {
 		a.Advisor.splitBatches(request.Differences(rival.request, keys&rival.keys))
 	}
 	run := func(ctx context.Context, batch []scheduled) { a.runBatch(ctx, batch, load) }
-	a.add(request, scheduled{request: request, keys: keys}, items, how, run)
+	a.add(request, s, items, how, run)
 }
 
 func (a *Ahead) usesLoadMany(load readthrough.Loader) bool { return a.Batches && load == nil }
@@ -118,15 +125,16 @@ func split(batch []scheduled) ([]readthrough.DueItem, *reqctx.Batch) {
 	return items, &reqctx.Batch{Readers: lists.Map(batch, func(s scheduled) *reqctx.Request { return s.request })}
 }
 
-// runBatch refreshes items. It groups them again if loaders turn out to look up further context keys.
+// runBatch refreshes items. It groups them again if loaders turn out to look up further context keys, or if the
+// node's first load has succeeded meanwhile. Otherwise a new node would make a query for each request that has queued.
 func (a *Ahead) runBatch(ctx context.Context, batch []scheduled, load readthrough.Loader) {
 	items, readers := split(batch)
-	readers.Many = a.usesLoadMany(load)
 	endTrial := a.awaitTrial(ctx, readers)
 	defer endTrial()
 	grouped := batch[0].keys
 	regroup := func(i int) { a.schedule(batch[i].request, items[i:i+1], load, grouped|batch[i].request.Expected()) }
-	if readers.Outdated(grouped) {
+	mayMerge := batch[0].apart && batch[0].request.Predictable()
+	if mayMerge || readers.Outdated(grouped) {
 		for i := range batch {
 			regroup(i)
 		}

@@ -16,16 +16,21 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// recordedAhead is an Ahead whose refreshes take a second and then ask for a pause of a minute.
+// recordedAhead is an Ahead whose refreshes take a second and then ask for a pause of a minute. Its node has
+// loaded before, so requests share batches.
 type recordedAhead struct {
 	Ahead
-	since localcache.Instant // when the keys became due
-	mu    sync.Mutex
-	sizes []int // of the batches that have started
+	contexts reqctx.Keys
+	since    localcache.Instant // when the keys became due
+	mu       sync.Mutex
+	sizes    []int // of the batches that have started
 }
 
 func newRecordedAhead(batches bool) *recordedAhead {
 	r := &recordedAhead{since: localcache.Now()}
+	_, first := r.contexts.NewLoad(context.Background(), r.contexts.Borrow(context.Background()))
+	first.Succeeded()
+	first.End()
 	r.Batches, r.Refused = batches, new(atomic.Uint64)
 	r.Spawn = func(ctx context.Context, do func(context.Context)) bool { go do(ctx); return true }
 	r.Refresh = func(_ context.Context, _ reqctx.Origin, keys []string, _ readthrough.Loader) []time.Duration {
@@ -43,7 +48,7 @@ func (r *recordedAhead) due(n int, wait time.Duration) []int {
 	for i := range n {
 		item := readthrough.DueItem{Key: strconv.Itoa(i), Hash: localcache.Key{}.Derive(uint64(i)), Since: r.since}
 		if r.Claim(item) {
-			r.Schedule(reqctx.Borrow(context.Background()), []readthrough.DueItem{item}, nil)
+			r.Schedule(r.contexts.Borrow(context.Background()), []readthrough.DueItem{item}, nil)
 		}
 	}
 	time.Sleep(wait)

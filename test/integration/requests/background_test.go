@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -106,21 +107,32 @@ func TestEqualValuesShareARefreshBatch(t *testing.T) {
 	}
 }
 
-func TestRefreshGetsASliceAsItWasDuringTheCall(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		r := newRefreshing(t, func(ctx context.Context) (string, error) {
-			return ctx.Value(claimsKey{}).(map[string][]string)["role"][0], nil
+// A handler may change its map after the call, if the cache has one of the two fields that the manual names.
+func TestRefreshDoesNotSeeALaterChangeOfAMap(t *testing.T) {
+	for want, config := range map[string]nearcache.Config[string]{
+		"during the call": {RequestScoped: true},
+		"":                {DetachedRefresh: true},
+	} {
+		RunVirtual(t, "the loader reads "+strconv.Quote(want), func(t *testing.T) {
+			config.TTL, config.RefreshAhead = time.Minute, 0.5
+			config.LoadMany = forEachKey(func(ctx context.Context) (string, error) {
+				time.Sleep(queryTime)
+				tags, _ := ctx.Value(claimsKey{}).(map[string]string)
+				return "row " + tags["state"], nil
+			})
+			server, state := StartMemory(t), "first"
+			cache := newNode(t, server, config)
+			read := func() {
+				tags := map[string]string{"state": state}
+				Check(t, errorOf(cache.Get(context.WithValue(t.Context(), claimsKey{}, tags), "k")))
+				tags["state"] = "after the call"
+			}
+			causeBackgroundLoad(t, server, config, read, func() { state = "during the call" })
+			if got := Get(t, cache, "k"); got != "row "+want {
+				t.Errorf("got %q", got)
+			}
 		})
-		reused := map[string][]string{"role": {"old"}}
-		ctx := context.WithValue(t.Context(), claimsKey{}, reused)
-		r.fill(ctx, t)
-		role := func(i int) string { return fmt.Sprint("role", i%2) }
-		r.refresh(t, func(i int) context.Context {
-			reused["role"][0] = role(i)
-			return ctx
-		})
-		r.wantRows(t, role)
-	})
+	}
 }
 
 func TestOneLookupDoesNotSplitLaterBatches(t *testing.T) {

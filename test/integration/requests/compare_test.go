@@ -153,33 +153,6 @@ var containers = map[string]carrier{
 		func(b boxed) string { return b.content.(map[int]string)[0] }),
 }
 
-// A watchedCall fails the test if a loader has a container of the request after the request's read has returned.
-type watchedCall struct {
-	t       *testing.T
-	carrier carrier
-	reading atomic.Bool
-	takes   atomic.Int64 // how long the loader holds the container; it ignores its context
-}
-
-func (w *watchedCall) query(ctx context.Context) (string, error) {
-	tenant := w.carrier.get(ctx)
-	time.Sleep(time.Duration(w.takes.Load()))
-	if !w.reading.Load() {
-		w.t.Errorf("a loader has the container of %s after its call", tenant)
-	}
-	return tenant, nil
-}
-
-func (w *watchedCall) read(cache getter, key, tenant string, timeout time.Duration) string {
-	ctx, cancel := context.WithTimeout(w.carrier.put(tenant), timeout)
-	defer cancel()
-	w.reading.Store(true)
-	defer w.reading.Store(false)
-	row, err := cache.Get(ctx, key)
-	Check(w.t, err)
-	return row
-}
-
 // forEachKey returns a LoadMany that gives each key the result of one query.
 func forEachKey(query func(context.Context) (string, error)) func(context.Context, []string) (map[string]string, error) {
 	return func(ctx context.Context, keys []string) (map[string]string, error) {
@@ -195,76 +168,60 @@ func forEachKey(query func(context.Context) (string, error)) func(context.Contex
 	}
 }
 
-func TestBatchWithAContainerStaysInsideItsCall(t *testing.T) {
+func TestContainerSharesABatchOnlyWithinItsRequest(t *testing.T) {
 	for name, c := range containers {
-		for _, variant := range []string{"patient", "reader gives up", "new node", "nested", "nested reader gives up"} {
-			RunVirtual(t, name+"/"+variant, func(t *testing.T) {
-				w, server := &watchedCall{t: t, carrier: c}, StartMemory(t)
-				config := nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5, LoadMany: forEachKey(w.query)}
-				if strings.HasPrefix(variant, "nested") {
-					inner := newNode(t, StartMemory(t), nearcache.Config[string]{TTL: time.Second, LoadMany: config.LoadMany})
-					config.LoadMany = forEachKey(func(ctx context.Context) (string, error) { return inner.Get(ctx, "k") })
-				}
-				cache, logs := logging(t, server, config)
-				if variant == "new node" {
-					w.read(newNode(t, server, config), "k", "old", time.Minute)
-				}
-				for range 2 {
-					w.read(cache, "k", "old", time.Minute)
-					time.Sleep(20 * time.Second)
-				}
-				w.takes.Store(int64(time.Second))
-				timeout, want := time.Minute, "new"
-				if strings.HasSuffix(variant, "gives up") {
-					timeout, want = patience, "old"
-				}
-				for range 2 {
-					w.read(cache, "k", "new", timeout)
-					time.Sleep(7 * time.Second)
-				}
-				if variant == "new node" { // only its second refresh knows that the loader reads the container, and warns
-					time.Sleep(25 * time.Second)
-					w.read(cache, "k", "new", timeout)
-				}
-				stored, _ := Stored(t, server, Prefix+"k")
-				if stored != `"`+want+`"` || strings.Count(logs.String(), namesTheField) != 1 {
-					t.Errorf("Redis holds %s, want %s; the log is:\n%s", stored, want, logs)
-				}
-			})
-		}
+		RunVirtual(t, name, func(t *testing.T) {
+			r := newRefreshing(t, func(ctx context.Context) (string, error) { return c.get(ctx), nil })
+			r.fill(c.put("old"), t)
+			if n := r.refresh(t, func(i int) context.Context { return c.put(numberedTenant(i)) }); n != int64(len(r.keys)) {
+				t.Errorf("%d queries for %d requests", n, len(r.keys))
+			}
+			r.wantRows(t, numberedTenant)
+			if strings.Count(r.logs.String(), namesTheField) != 1 {
+				t.Errorf("the log is:\n%s", r.logs)
+			}
+
+			time.Sleep(40 * time.Second)
+			r.queries.Store(0)
+			Check(t, errorOf(r.GetMany(c.put("one"), r.keys)))
+			time.Sleep(time.Second)
+			r.wantRows(t, func(int) string { return "one" })
+			if n := r.queries.Load(); n != 1 {
+				t.Errorf("%d queries for one request", n)
+			}
+		})
 	}
 }
 
-func TestContainerMakesOnlyItsBatchWait(t *testing.T) {
-	c := containers["map"]
-	query := func(ctx context.Context) (string, error) {
-		time.Sleep(queryTime)
-		return c.get(ctx), nil
-	}
-	load := func(ctx context.Context, _ string) (string, error) { return query(ctx) }
-	ignoring := forEachKey(func(context.Context) (string, error) { return query(c.put("new")) })
-	for name, config := range map[string]nearcache.Config[string]{
-		"Load": {Load: load}, "GetFunc": {LoadMany: forEachKey(query)}, "unread": {LoadMany: ignoring},
-	} {
-		RunVirtual(t, name, func(t *testing.T) {
-			config.TTL, config.RefreshAhead = time.Minute, 0.5
-			client := Open(t, OptionsFor(StartMemory(t)))
-			cache := getter(NewCache(t, client, config))
-			if name == "GetFunc" {
-				cache = byGetFunc{cache.(*nearcache.Cache[string]), load}
-			}
-			for range 2 {
-				Check(t, errorOf(cache.Get(c.put("old"), "k")))
-				time.Sleep(20 * time.Second)
-			}
-			began := time.Now()
-			Check(t, errorOf(cache.Get(c.put("new"), "k")))
-			waited := time.Since(began)
-			time.Sleep(time.Second)
-			if row, _ := cache.Get(c.put("later"), "k"); row != "new" || waited > 0 || StatsOf(client).Refreshes != 1 {
-				t.Errorf("the reader has waited %v, and the row is %q", waited, row)
-			}
-		})
+func TestHitDoesNotWaitForARefreshThatReadsAContainer(t *testing.T) {
+	for name, c := range containers {
+		for opener, open := range openers {
+			RunVirtual(t, name+"/"+opener, func(t *testing.T) {
+				var hangs atomic.Bool
+				var hung atomic.Value
+				server, config := StartMemory(t), backgroundLoads["StaleWhileRevalidate"]
+				config.Load = func(ctx context.Context, _ string) (string, error) {
+					tenant := c.get(ctx)
+					if hangs.Load() {
+						hung.Store(tenant)
+						<-ctx.Done()
+					}
+					return "row", ctx.Err()
+				}
+				cache := open(t, Open(t, OptionsFor(server)), config)
+				read := func() {
+					began := time.Now()
+					Check(t, errorOf(cache.Get(c.put("a"), "k")))
+					if waited := time.Since(began); hangs.Load() && waited > 0 {
+						t.Errorf("the hit has waited %v", waited)
+					}
+				}
+				causeBackgroundLoad(t, server, config, read, func() { hangs.Store(true) })
+				if tenant := hung.Load(); tenant != "a" {
+					t.Errorf("the refresh has got the tenant %v", tenant)
+				}
+			})
+		}
 	}
 }
 
