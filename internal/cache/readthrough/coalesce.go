@@ -61,6 +61,7 @@ type flightState struct {
 
 	lastGood      atomic.Uint64 // the permission to save a last good value: see FailSafe.Token
 	inputDeadline atomic.Int64  // when a value derived from the result expires; 0 if L1 must not cache it
+	dueSince      atomic.Int64  // when the fetched value became due, if its reader must refresh it: see appendFetched
 
 	outcome outcome // valid once the flight has ended
 }

@@ -70,10 +70,15 @@ func (p *Pipeline) refreshHits(ctx context.Context, due []DueItem, caller Loader
 	request := p.Contexts.Borrow(ctx)
 	defer request.Leave()
 	p.Refresher.Schedule(request, claimed, caller)
-	if !p.Contexts.Detached() && request.Scoped() && !request.UsesConnection() {
+	if p.refreshesInCall(request) {
 		return claimed
 	}
 	return nil
+}
+
+// refreshesInCall reports whether a request's refreshes run inside its call, instead of in the background.
+func (p *Pipeline) refreshesInCall(request *reqctx.Request) bool {
+	return !p.Contexts.Detached() && request.Scoped() && !request.UsesConnection()
 }
 
 // refreshInCall refreshes items inside a reader's call, for loaders that cannot run in the background. The reader
@@ -95,18 +100,40 @@ func (p *Pipeline) refreshInCall(ctx context.Context, due []DueItem, caller Load
 }
 
 // refreshFetched starts a background refresh if a fetched value is already close to its expiry. Background reads start
-// none, except in the cache of tag generations.
+// none, except in the cache of tag generations. A refresh that must run inside the call is left to appendFetched.
 func (r *read) refreshFetched(f *flight) {
 	fs := &f.Data
-	hasReader := r.plan.foreground && r.plan.origin == nil
 	// The refill after a reconnect has no reader, but must extend the TTLs of tag generations too. With per-key
 	// tracking, Redis remembers each node that has fetched a key until the key is written. Extending the TTL is such a
 	// write, and keeps these records from piling up.
-	wanted := hasReader || r.Extends
+	wanted := r.readerRefreshes() || r.Extends
 	if !wanted || !r.due(fs.key, &fs.reply) || !r.refreshes(r.plan.caller) {
 		return
 	}
-	if item := (DueItem{fs.key, f.Key, r.refreshAt(fs.key, &fs.reply)}); r.Refresher.Claim(item) {
+	item := DueItem{fs.key, f.Key, r.refreshAt(fs.key, &fs.reply)}
+	if r.refreshesInCall(r.borrow()) {
+		fs.dueSince.Store(int64(item.Since))
+	} else if r.Refresher.Claim(item) {
 		r.Refresher.Schedule(r.borrow(), []DueItem{item}, r.plan.caller)
 	}
+}
+
+// readerRefreshes reports whether this is a user's read that starts the refresh of a fetched item.
+func (r *read) readerRefreshes() bool {
+	hasReader := r.plan.foreground && r.plan.origin == nil
+	return hasReader && r.plan.fillsL1 && r.Refresher != nil && r.refreshes(r.plan.caller)
+}
+
+// appendFetched adds the items of an answered batch that refreshFetched has left to refreshInCall.
+func appendFetched(due []DueItem, batch []keyRead) []DueItem {
+	for i := range batch {
+		s := &batch[i]
+		if !s.leads {
+			continue
+		}
+		if since := s.flight.Data.dueSince.Load(); since != 0 {
+			due = append(due, DueItem{s.Key, s.Hash, localcache.Instant(since)})
+		}
+	}
+	return due
 }

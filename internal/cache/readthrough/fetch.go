@@ -106,7 +106,8 @@ func (r *read) renew(f *flight) {
 
 // ask sends the fetch, sets the reply of each flight, and reports whether the replies include TTLs. A single key comes
 // with its TTL. For a batch, the TTLs cost more than the values, so a user's read usually returns without them: see
-// keepLater. It waits for them if it must replace entries of L1, and for Warm and derived values.
+// keepLater. It waits for them if it must replace entries of L1 or refresh inside its call, and for Warm and derived
+// values.
 func (r *read) ask(ctx context.Context, flights []*flight, single bool) (withTTLs bool) {
 	if slices.ContainsFunc(flights, r.withoutRedis) {
 		if flights = slices.DeleteFunc(slices.Clone(flights), r.withoutRedis); len(flights) == 0 {
@@ -151,7 +152,8 @@ func (r *read) ask(ctx context.Context, flights []*flight, single bool) (withTTL
 		}
 	}
 	replaces := slices.ContainsFunc(flights, func(f *flight) bool { return f.Data.replaces })
-	withTTLs = !r.plan.foreground || r.plan.warms || r.plan.inputs != nil || replaces
+	mayRefresh := r.readerRefreshes() && r.refreshesInCall(r.borrow())
+	withTTLs = !r.plan.foreground || r.plan.warms || r.plan.inputs != nil || replaces || mayRefresh
 	if withTTLs {
 		r.askTTLs(ctx, lists.Filter(flights, holdsResult))
 	}
@@ -245,7 +247,8 @@ func (r *read) fetchLater(flights []*flight) {
 // the values, and so save that round trip.
 func (r *read) keepLater(flights []*flight) {
 	r.detach(flights, func(ctx context.Context) {
-		wanted := lists.Filter(flights, func(f *flight) bool { return f.Token.Live() || r.plan.remembers })
+		wantsAll := r.plan.remembers || r.readerRefreshes() && !r.Extends
+		wanted := lists.Filter(flights, func(f *flight) bool { return wantsAll || f.Token.Live() })
 		r.askTTLs(ctx, wanted)
 		for _, f := range wanted {
 			r.keepFetched(f, f.Data.outcome)

@@ -93,13 +93,13 @@ func (m *many) addMiss(l Lookup, left int) {
 	m.batch = append(m.batch, keyRead{Lookup: l})
 }
 
-// finish answers the misses, and refreshes the hits that are due.
+// finish answers the misses, and refreshes the items that are due.
 func (m *many) finish(ctx context.Context) (report Report) {
 	due := m.refreshHits(ctx, m.due, nil)
 	if len(m.batch) > 0 {
 		m.readMany(ctx, m.planRead(ctx, m.query, nil, m.keys, true), m.query, m.batch)
 	}
-	m.refreshInCall(ctx, due, nil)
+	m.refreshInCall(ctx, appendFetched(due, m.batch), nil)
 	for i := range m.batch {
 		s := &m.batch[i]
 		if s.answer.Stale && s.answer.Age >= report.Stale.Age {

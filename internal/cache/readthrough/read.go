@@ -87,15 +87,16 @@ func (p *Pipeline) Get(ctx context.Context, l Lookup, q Query, caller Loader) Re
 		p.serve(ctx, s, q, caller)
 		p.refreshHit(ctx, l, q, caller)
 	} else if pl := p.planRead(ctx, q, caller, 1, false); p.local(ctx, &pl, q, batch[:]) > 0 {
-		ctx, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
+		traced, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
 		if p.TraceKeys {
 			span.SetKey(p.Keys.Full(l.Key))
 		}
-		p.runSingle(ctx, &pl, span.SpanContext(), s)
-		p.serveStale(ctx, &pl, q, batch[:])
+		p.runSingle(traced, &pl, span.SpanContext(), s)
+		p.serveStale(traced, &pl, q, batch[:])
 		p.reportStale(span, batch[:])
 		p.reportMisses(batch[:])
 		span.End(errs.Failure(s.answer.Err))
+		p.refreshInCall(ctx, appendFetched(nil, batch[:]), caller)
 	} else if s.answer.Stale {
 		p.reportStaleHits(ctx, batch[:])
 	}
