@@ -106,7 +106,8 @@ type Config[V any] struct {
 	//
 	// Such a loader gets nil for every value, including loggers, baggage and transactions, and its result is used. Its
 	// span stays in the trace of the read that caused it. Refreshes with LoadMany always share batches, and none runs
-	// inside a reader's call. Loads that a reader waits for do not change.
+	// inside a reader's call. Loads that a reader waits for do not change. If the loader looks up a value that its
+	// readers had, other than a logger or a span, the cache logs a warning once.
 	//
 	// The option does not affect what a closure for GetFunc captures. The loader may also read a cache without
 	// DetachedRefresh. If that cache's loader looks up a context value that the readers had, neither result is stored.

@@ -64,8 +64,7 @@ func (m *member) attach(client *client, config erasedConfig, role tagRole) {
 		m.Contexts.ScopeToCalls()
 	}
 	if config.DetachedRefresh {
-		advisor := &refresh.Advisor{Logger: m.Node.Logger, Cache: config.Name}
-		m.Contexts.Detach(advisor.MissedByNested)
+		m.Contexts.Detach(&refresh.Advisor{Logger: m.Node.Logger, Cache: config.Name})
 	}
 	if config.SourceLag > 0 {
 		m.entry.LagTTL = config.SourceLag + m.LeaseTTL()

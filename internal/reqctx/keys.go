@@ -16,15 +16,23 @@ type Keys struct {
 
 	succeeded atomic.Bool // a load has succeeded, and so has set last
 
-	missed func(key any) // the argument of Detach; nil without Config.DetachedRefresh
+	advisor Advisor // the argument of Detach; nil without Config.DetachedRefresh
 }
 
-// Detach hides all request values from the cache's background loads. Call it before the first read. missed is called
-// with the key of a hidden value when a nested load of another cache looks it up.
-func (k *Keys) Detach(missed func(key any)) { k.missed = missed }
+// An Advisor learns the context key of each reader's value that a detached load has asked for.
+type Advisor interface {
+	// HiddenFromLoader means that the cache's own loader has got nil, and that its result counts.
+	HiddenFromLoader(key any)
+
+	// MissedByNested means that a nested load of another cache has needed the value, so both results are discarded.
+	MissedByNested(key any)
+}
+
+// Detach hides all request values from the cache's background loads. Call it before the first read.
+func (k *Keys) Detach(advisor Advisor) { k.advisor = advisor }
 
 // Detached reports whether Detach was called.
-func (k *Keys) Detached() bool { return k.missed != nil }
+func (k *Keys) Detached() bool { return k.advisor != nil }
 
 // ScopeToCalls makes every load end with the call that started it.
 func (k *Keys) ScopeToCalls() { k.scoped.Store(true) }

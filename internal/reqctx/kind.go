@@ -17,14 +17,15 @@ import (
 type kind uint8
 
 const (
-	incidental  kind = iota // nil or an OpenTelemetry span, which cannot affect a loader's result
-	logger                  // cannot affect the result either, but a loader may fail without it
-	plain                   // an ordinary value, which stays valid after its request
-	pooled                  // an object that a web framework reuses for another request
-	connection              // a database connection, which ends with its request and runs one query at a time
-	transaction             // a connection whose writes may be rolled back
-	unavailable             // the request has ended without leaving a copy, or a batch's readers differ
-	withheld                // a reader had the value, but this load gets no request's values
+	incidental     kind = iota // nil or an OpenTelemetry span, which cannot affect a loader's result
+	logger                     // cannot affect the result either, but a loader may fail without it
+	plain                      // an ordinary value, which stays valid after its request
+	pooled                     // an object that a web framework reuses for another request
+	connection                 // a database connection, which ends with its request and runs one query at a time
+	transaction                // a connection whose writes may be rolled back
+	unavailable                // the request has ended without leaving a copy, or a batch's readers differ
+	withheldLogger             // a reader had a logger, but this load gets no request's values
+	withheld                   // likewise, for a value that may affect the result
 )
 
 // counts reports whether a value of this kind may affect what a loader returns.
@@ -38,10 +39,15 @@ func (k kind) isConnection() bool { return k == connection || k == transaction }
 // isMissing reports whether a loader gets nil in place of a value that a reader may have had.
 func (k kind) isMissing() bool { return k >= unavailable }
 
+func (k kind) isWithheld() bool { return k >= withheldLogger }
+
 // withoutReader returns the kind that a reader's value has in a load that gets no request's values.
 func (k kind) withoutReader() kind {
-	if k == incidental || k == unavailable {
+	switch {
+	case k == incidental, k.isMissing():
 		return k
+	case k == logger:
+		return withheldLogger
 	}
 	return withheld
 }

@@ -2,6 +2,8 @@ package reqctx
 
 import (
 	"context"
+	"reflect"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -208,8 +210,8 @@ func (l *Load) take(key any) value {
 	if v.kind.isMissing() {
 		l.spoil() // the loader gets a wrong nil; let it run on, to learn all the context keys that it needs
 	}
-	if v.kind == withheld && l.detached {
-		l.keys.missed(key)
+	if v.kind.isWithheld() && l.detached {
+		l.keys.advisor.MissedByNested(key)
 	}
 	return v
 }
@@ -244,6 +246,23 @@ func (l *Load) End() {
 	l.unlink()
 	l.cancel(context.Canceled)
 	close(l.ended)
+	if l.detached && !l.isSpoiled() {
+		l.reportHidden()
+	}
+}
+
+// reportHidden reports the readers' values that a detached loader has looked up in vain, if they may affect its result.
+func (l *Load) reportHidden() {
+	for _, key := range l.keys.in(KeySet(l.read.Load())) {
+		if l.origin.peek(key).kind == withheld && !isInternal(key) {
+			l.keys.advisor.HiddenFromLoader(key)
+		}
+	}
+}
+
+// isInternal reports whether a context key is this library's own, which a loader's reads and writes look up.
+func isInternal(key any) bool {
+	return strings.HasPrefix(reflect.TypeOf(key).PkgPath(), "github.com/go-nearcache/nearcache/internal/")
 }
 
 // mayQuery reports whether the loader may be running a query on the caller's transaction or connection.

@@ -18,7 +18,7 @@ type Readers struct {
 	Keys *Keys
 
 	mu      sync.Mutex
-	carried map[any]kind // the context keys under which a reader had a value; each maps to withheld
+	carried map[any]kind // the context keys under which a reader had a value; each maps to a withheld kind
 	loggers keyList      // the context keys in carried whose value was a logger
 }
 
@@ -51,7 +51,8 @@ func (r *Readers) Observe(ctx context.Context) Coverage {
 
 // note records a reader's context key if it has a value. It reports false if that is unknown, or carried is full.
 func (r *Readers) note(key any, of kind) bool {
-	if of.withoutReader() != withheld {
+	hidden := of.withoutReader()
+	if !hidden.isWithheld() {
 		return of == incidental
 	}
 	if of == logger {
@@ -59,10 +60,10 @@ func (r *Readers) note(key any, of kind) bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.carried[key] != withheld && len(r.carried) < maxKeys {
-		lists.Put(&r.carried, copyOf(key).data, withheld)
+	if r.carried[key] < hidden && len(r.carried) < maxKeys {
+		lists.Put(&r.carried, copyOf(key).data, hidden)
 	}
-	return r.carried[key] == withheld
+	return r.carried[key].isWithheld()
 }
 
 // NoReader is the Origin of a load that no reader has started. The load is discarded if it looks up a context key under
@@ -108,7 +109,7 @@ func (n NoReader) Lacks() (lacks bool, carried []any) {
 		}
 		of := n.peek(key).kind
 		lacks = lacks || of.isMissing()
-		if of == withheld {
+		if of.isWithheld() {
 			carried = append(carried, key)
 		}
 	}

@@ -193,8 +193,8 @@ func (r *Request) needsCaller() bool { return r.Scoped() || r.UsesConnection() |
 // takeWithheld reports whether a load probably needs a context value hidden from an outer load, and discards that one.
 func (r *Request) takeWithheld() bool {
 	for _, key := range r.keys.in(r.keys.expected()) {
-		if r.peek(key).kind == withheld {
-			return r.take(key).kind == withheld
+		if r.peek(key).kind.isWithheld() {
+			return r.take(key).kind.isWithheld()
 		}
 	}
 	return false

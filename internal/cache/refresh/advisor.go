@@ -10,13 +10,18 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// An Advisor warns when a value in the readers' contexts prevents background loads or splits their batches. It logs
-// once for each context key.
+// An Advisor warns when a value in the readers' contexts prevents background loads, splits their batches, or is hidden
+// from them. It logs each message once for each context key.
 type Advisor struct {
 	Logger *slog.Logger
 	Cache  string
 
-	advised sync.Map // the context keys that have been logged
+	advised sync.Map // each advice that has been logged
+}
+
+type advice struct {
+	message string
+	key     any
 }
 
 const remedy = ": set Config.DetachedRefresh if the loader needs only its key"
@@ -34,6 +39,12 @@ func (a *Advisor) stoppedRefreshes(keys []any) {
 	a.advise("nearcache: a context value keeps its reader from refreshing: let the loader use the pool, not that connection", keys)
 }
 
+// HiddenFromLoader warns that a detached loader has got nil for a value that its readers had.
+func (a *Advisor) HiddenFromLoader(key any) {
+	a.advise("nearcache: a context value is hidden from a detached load, whose result is used: the loader reads it, and gets nil: "+
+		"take it from the key, or leave Config.DetachedRefresh out", []any{key})
+}
+
 // MissedByNested warns that a detached refresh was discarded, because another cache's loader looked up a context key
 // that the refresh does not carry.
 func (a *Advisor) MissedByNested(key any) {
@@ -43,7 +54,7 @@ func (a *Advisor) MissedByNested(key any) {
 
 func (a *Advisor) advise(message string, keys []any) {
 	for _, key := range keys {
-		if _, repeated := a.advised.LoadOrStore(key, true); !repeated {
+		if _, repeated := a.advised.LoadOrStore(advice{message, key}, true); !repeated {
 			a.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn, message,
 				slog.String("cache", a.Cache), slog.String("context_key", describe(key)))
 		}

@@ -13,6 +13,8 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/extension"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -138,6 +140,50 @@ func TestDetachedLoadGetsNoValue(t *testing.T) {
 					}
 					if loads.Load() != 1 || !isUsed {
 						t.Errorf("%d loads; the use of a result is %t", loads.Load(), isUsed)
+					}
+				})
+			}
+		}
+	}
+}
+
+func TestDetachedLookupOfAReadersValueIsLogged(t *testing.T) {
+	for name, test := range map[string]struct {
+		lookUp   func(context.Context)
+		warnings int
+	}{
+		"tenant":             {func(ctx context.Context) { _ = ctx.Value(tenantKey{}) }, 1},
+		"logger":             {func(ctx context.Context) { _ = ctx.Value(loggerKey{}) }, 0},
+		"span":               {func(ctx context.Context) { _ = trace.SpanFromContext(ctx) }, 0},
+		"value of no reader": {func(ctx context.Context) { _ = ctx.Value(driverKey{}) }, 0},
+		"the library's own":  {func(ctx context.Context) { _ = extension.OptionsIn(ctx) }, 0},
+	} {
+		for kind, config := range backgroundLoads {
+			for _, f := range []string{"immutable", "pooled context"} {
+				RunVirtual(t, name+"/"+kind+"/"+f, func(t *testing.T) {
+					var loads atomic.Int64
+					config := config
+					config.DetachedRefresh = true
+					config.Load = func(ctx context.Context, _ string) (string, error) {
+						loads.Add(1)
+						test.lookUp(ctx)
+						return "row", nil
+					}
+					server := StartMemory(t)
+					cache, logs := logging(t, server, config)
+					read := func() {
+						ctx, end := frameworks[f](t, "a")
+						defer end()
+						ctx = extension.WithOptions(traced(withLogger(ctx), 1), readthrough.Options{})
+						Check(t, errorOf(cache.Get(ctx, "a")))
+					}
+					for range 2 {
+						causeBackgroundLoad(t, server, config, read, func() {})
+					}
+					warnings := strings.Count(logs.String(), "is hidden from a detached load")
+					named := strings.Count(logs.String(), "context_key=requests_test.tenantKey")
+					if warnings != test.warnings || named != test.warnings || loads.Load() < 3 {
+						t.Errorf("after %d loads, the log is:\n%s", loads.Load(), logs)
 					}
 				})
 			}
