@@ -93,7 +93,10 @@ type Config[V any] struct {
 	// load may outlive its caller.
 	//
 	// When a reader's context ends, the read cancels its load and waits for the loader to return. Other readers of the
-	// key then load for themselves. A reader that starts a refresh (RefreshAhead, StaleWhileRevalidate) waits for it,
+	// key then load for themselves. A loader that outlasts LoadTimeout fails those readers then, but its own caller
+	// waits until it returns, as without a cache.
+	//
+	// A reader that finds an item due for a refresh (RefreshAhead, StaleWhileRevalidate) waits for that refresh,
 	// unless the loader takes its transaction from the context. RefreshInvalidated only rereads Redis, Shadow skips
 	// every sample, and FailSafe.SoftTimeout does not apply to the reader that loads. A batch calls Load, Store or
 	// Remove for one key at a time.
@@ -225,7 +228,8 @@ type Config[V any] struct {
 	//
 	// A call that has not returned shortly afterwards (a tenth of LoadTimeout, at most 100 ms) is abandoned. Its
 	// readers get an error that wraps context.DeadlineExceeded, its result is discarded, and the key can be loaded
-	// again. While 1000 abandoned calls of a cache are still running, further loads fail at once.
+	// again. While 1000 abandoned calls of a cache are still running, further loads fail at once. With
+	// RequestScoped, the reader that started the call still waits for it.
 	LoadTimeout time.Duration
 
 	// Codec converts between values and what Redis stores. Default JSON.

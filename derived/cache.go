@@ -60,7 +60,8 @@ type Config[K comparable, V any] struct {
 	// input expires.
 	TTL time.Duration
 
-	// Timeout ends the context of Compute. A call that has not returned 100 ms later is abandoned. Default
+	// Timeout ends the context of Compute. A call that has not returned 100 ms later is abandoned. If it has
+	// caused a request-scoped load, the reader that started it still waits for it. Default
 	// nearcache.DefaultLoadTimeout.
 	Timeout time.Duration
 }

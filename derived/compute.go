@@ -268,6 +268,11 @@ func (c *cache) call(
 		case r = <-done:
 		case <-time.After(grace):
 			r.err = fmt.Errorf("nearcache: cache %q: Compute did not return after its context ended, and was abandoned: make it obey its context: %w", c.config.Name, background.Cause(limit))
+			hasReturned := load.Abandon()
+			go func() {
+				<-done
+				hasReturned()
+			}()
 		}
 	}
 	load.Returned(ctx)

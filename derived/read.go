@@ -267,6 +267,7 @@ func (c *cache) miss(ctx context.Context, key anyKey, r reader, refused *result)
 		if !again || r.request.Spoiled() {
 			return a, err
 		}
+		r.request.AwaitStuck()
 		if send.Expired(ctx) {
 			return answer{}, cmp.Or(background.Cause(ctx), context.DeadlineExceeded)
 		}

@@ -45,10 +45,13 @@ type Load struct {
 	obeys     atomic.Bool // the loader has called Done or Err on its context
 	connected atomic.Bool // the loader has looked up the caller's transaction or connection
 	exclusive atomic.Bool // the caller must wait for the loader to return, without a time limit
+	scoped    atomic.Bool // the caller must wait even for a loader that is abandoned: see Abandon
+	stuck     atomic.Bool // the loader of a scoped load was abandoned
 
 	holding sync.Once
 	held    bool
 	ended   chan struct{}
+	pending atomic.Int32 // how many calls of finish must come before ended is closed
 }
 
 type loadKey struct{}
@@ -57,6 +60,7 @@ type loadKey struct{}
 // Call Start just before the loader, and End in any case.
 func (k *Keys) NewLoad(worker context.Context, origin Origin) (context.Context, *Load) {
 	l := &Load{keys: k, origin: origin, worker: worker, ended: make(chan struct{})}
+	l.pending.Store(1)
 	l.detached = k.Detached() && origin.readerless()
 	if request, ok := origin.(*Request); ok && !request.deadline.IsZero() && request.Scoped() {
 		l.deadline = request.deadline
@@ -108,7 +112,8 @@ func (w *watched) Err() error {
 }
 
 // Start reports whether the loader may be called. It reports false if the load is canceled or past its deadline, or if
-// it needs a caller that has returned or a value that Detach hides.
+// it needs a caller that has returned or a value that Detach hides. It also reports false while an abandoned loader of
+// the same call runs, because the two may share a transaction: see Request.AwaitStuck.
 func (l *Load) Start() bool {
 	l.started.Store(true)
 	if l.cancelled.Load() || l.overdue() {
@@ -116,6 +121,10 @@ func (l *Load) Start() bool {
 		return false
 	}
 	request, hasCaller := l.origin.(*Request)
+	if hasCaller && request.stuckLoad() != nil {
+		l.abort()
+		return false
+	}
 	if l.keys.scoped.Load() && (hasCaller || !l.detached) {
 		return l.scopeToCall()
 	}
@@ -130,6 +139,7 @@ func (l *Load) Start() bool {
 // scopeToCall makes this load end with its caller, like the loads that it is nested in and their caches' later loads.
 func (l *Load) scopeToCall() bool {
 	l.keys.ScopeToCalls()
+	l.scoped.Store(true)
 	l.exclusive.Store(true)
 	if !l.holdCaller() {
 		return false
@@ -241,11 +251,28 @@ func (l *Load) Owner() *Request {
 	return nil
 }
 
-// End cancels the loader's context, and lets a caller that waits in Leave return.
+// Abandon records that the loader has outlasted its timeout, and will still run at End. Call returned once the loader
+// has returned. The caller of a request-scoped load waits for that, because the loader may use anything of its request.
+func (l *Load) Abandon() (returned func()) {
+	if !l.scoped.Load() {
+		return func() {}
+	}
+	l.pending.Add(1)
+	l.stuck.Store(true)
+	return l.finish
+}
+
+func (l *Load) finish() {
+	if l.pending.Add(-1) == 0 {
+		close(l.ended)
+	}
+}
+
+// End cancels the loader's context, and lets a caller that waits in Leave return, unless Abandon holds that caller.
 func (l *Load) End() {
 	l.unlink()
 	l.cancel(context.Canceled)
-	close(l.ended)
+	l.finish()
 	if l.detached && !l.isSpoiled() {
 		l.reportHidden()
 	}

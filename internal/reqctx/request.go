@@ -253,6 +253,29 @@ func (r *Request) Busy() bool {
 	return slices.ContainsFunc(r.holders, func(l *Load) bool { return !l.hasEnded() })
 }
 
+// stuckLoad returns a request-scoped load of this call whose loader was abandoned and still runs, or nil.
+func (r *Request) stuckLoad() *Load {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, l := range r.holders {
+		if l.stuck.Load() && !l.hasEnded() {
+			return l
+		}
+	}
+	return nil
+}
+
+// AwaitStuck waits until an abandoned loader of this call has returned, or the caller's context has ended. Call it
+// before a read starts over, because no load of the call can start beside that loader.
+func (r *Request) AwaitStuck() {
+	if l := r.stuckLoad(); l != nil {
+		select {
+		case <-l.ended:
+		case <-r.done:
+		}
+	}
+}
+
 // Reclaim lets the caller use its database connection again. It awaits the loads that hold it, and discards later ones.
 func (r *Request) Reclaim() {
 	r.mu.Lock()

@@ -16,6 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -52,7 +53,7 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 	began := localcache.Now()
 	endCounting := r.cancelIfUnwanted(attempts, load.Cancel)
 	if load.Start() {
-		outcomes = r.callWithin(load.Watch(ctx), ctx.Done(), call, keys, leasedAt(attempts))
+		outcomes = r.callWithin(ctx, load, call, keys, leasedAt(attempts))
 		load.Returned(ctx)
 	}
 	succeeded := slices.ContainsFunc(outcomes, func(o outcome) bool { return errs.Failure(o.err) == nil })
@@ -103,14 +104,14 @@ const (
 )
 
 // callWithin runs the loader on its own goroutine. It abandons a call that outlasts LoadTimeout, and discards its
-// result.
+// result. The caller of a request-scoped load still waits for that call: see reqctx.Load.Abandon.
 //
-// ended is the Done channel of ctx. It is passed separately, because a call of ctx.Done would count as the loader's own
-// use of its context: see reqctx.Load.Cancel. leased is the instant from which other nodes may wait for this call and
-// need keepalives, or 0 for never.
+// leased is the instant from which other nodes may wait for this call and need keepalives, or 0 for never.
 func (r *read) callWithin(
-	ctx context.Context, ended <-chan struct{}, call *inflight.Call, keys []string, leased localcache.Instant,
+	ctx context.Context, load *reqctx.Load, call *inflight.Call, keys []string, leased localcache.Instant,
 ) []outcome {
+	ended := ctx.Done() // after Watch, this would count as the loader's own use of its context: see reqctx.Load.Cancel
+	ctx = load.Watch(ctx)
 	failAll := func(err error) []outcome { return slices.Repeat([]outcome{{err: err}}, len(keys)) }
 	if stuck := r.Counts.Stuck.Load(); stuck >= maxStuck {
 		return failAll(fmt.Errorf("nearcache: cache %q: %d calls of the loader are stuck past Config.LoadTimeout, so no further one starts: make it obey its context", r.Keys.Cache, stuck))
@@ -140,9 +141,11 @@ func (r *read) callWithin(
 	}
 	r.Counts.Abandoned.Add(1)
 	stuck := r.Counts.Stuck.Add(1)
+	returned := load.Abandon()
 	go func() {
 		<-done
 		r.Counts.Stuck.Add(-1)
+		returned()
 	}()
 	if r.stuckLog.Allow(time.Second) {
 		r.Node.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelError, "nearcache: a loader did not return after Config.LoadTimeout and was abandoned: make it obey its context",

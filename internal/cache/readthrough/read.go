@@ -160,6 +160,9 @@ func (r *read) runStages(batch []keyRead) {
 		defer r.recordMisses(r.plan.inputs, r.plan.NotBefore, batch)()
 	}
 	for restarts, again := 0, true; again; restarts++ {
+		if restarts > 0 && !r.caller.stayedAlone() {
+			r.borrow().AwaitStuck()
+		}
 		// Start all of this read's flights before waiting for any other reader's flight. Otherwise two batches could
 		// each wait for a flight that the other has not sent yet.
 		r.start(batch)
