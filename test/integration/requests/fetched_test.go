@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -76,6 +77,23 @@ func TestReadFromRedisStartsTheRefreshThatIsDue(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestReadFromRedisStartsItsRefreshWhileL1IsOff(t *testing.T) {
+	onEveryRead(t, func(t *testing.T, open func(*Memory, nearcache.Config[string]) getter) {
+		db, f := new(database), frameworks["immutable"]
+		server, config := StartMemory(t), backgroundLoads["StaleWhileRevalidate"]
+		config.Load = db.load
+		cache := open(server, config)
+		f.want(t, cache, "a", "a0")
+		server.Refuse(memory.Links)
+		server.Cut(memory.Links)
+		db.version.Add(1)
+		time.Sleep(40 * time.Second)
+		f.want(t, cache, "a", "a0")
+		time.Sleep(time.Second)
+		f.want(t, cache, "a", "a1")
+	})
 }
 
 // The reader waits for the refresh as after a hit, and keeps the answer that it has.
