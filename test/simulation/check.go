@@ -80,6 +80,7 @@ var guarantees = []guarantee{
 	{name: "a backlog is shed", ofWhole: checkShedding},
 	{name: "nobody gets another reader's cancellation", ofRead: checkForeignCancellation},
 	{name: "a transaction is its caller's", ofCall: checkTransaction},
+	{name: "a scoped load stays inside its call", ofWhole: checkScoped},
 
 	// check_markers.go
 	{name: "NoMarkers stores only values", ofWhole: checkOnlyValues},

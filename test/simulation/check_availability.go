@@ -42,7 +42,7 @@ func checkDeadline(h *history, c *call) string {
 }
 
 // waitedForOwnLoad reports whether a call under RequestScoped returned as soon as a loader or a computation of its own
-// had ended or was abandoned.
+// had ended.
 func (h *history) waitedForOwnLoad(c *call) bool {
 	held := func(caller *call, s span) bool {
 		return caller == c && s.began.at <= c.began.at+c.deadline && c.ended.at <= s.ended.at+deadlineSlack
@@ -52,13 +52,20 @@ func (h *history) waitedForOwnLoad(c *call) bool {
 }
 
 // checkAbandoned expects that nobody gets the result of a stuck load, and that its caller stops waiting for it.
+// Under RequestScoped, the caller waits until the loader returns.
 func checkAbandoned(h *history, r *read) string {
 	if l := h.loadOf(r); l != nil && l.outcome == stuck {
 		return "that is the late result of an abandoned load"
 	}
 	for _, l := range h.items[r.item].loads {
-		if l.outcome == stuck && l.caller == r.call && r.keys == 0 && r.err != nil && r.ended.at > l.began.at+h.abandonedAfter()+h.margin() &&
-			!h.affected(everyNode, r.began.at, r.ended.at, redisFaults...) {
+		if l.outcome != stuck || l.caller != r.call || r.keys > 0 || r.err == nil {
+			continue
+		}
+		released := l.began.at + h.abandonedAfter()
+		if h.config.RequestScoped {
+			released = l.ended.at
+		}
+		if r.ended.at-h.margin() > released && !h.affected(everyNode, r.began.at, r.ended.at, redisFaults...) {
 			return fmt.Sprintf("it still waited for the load that began at %v", l.began.at)
 		}
 	}

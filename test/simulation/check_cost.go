@@ -370,8 +370,7 @@ func checkRefresh(h *history, r *read) string {
 	if h.onTransaction(r.call) { // it leaves the refresh to other readers
 		return ""
 	}
-	fetches := r.took() > 0 && !slices.ContainsFunc(h.loads, func(l *load) bool { return l.caller == r.call })
-	if h.config.RequestScoped && (r.keys > 0 || fetches) { // only a hit refreshes inside its call, and only once
+	if h.config.RequestScoped && r.keys > 0 { // a batch makes only one refresh inside its call
 		return ""
 	}
 	var life lifetime

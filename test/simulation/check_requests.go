@@ -33,6 +33,16 @@ func (h *history) endsWithCaller(l *load) bool {
 	return l.caller != nil && (h.config.RequestScoped || l.transaction != nil || l.caller.dataloader)
 }
 
+// checkScoped expects that no loader under RequestScoped runs after its call, even if that loader was abandoned.
+func checkScoped(h *history) string {
+	for _, l := range h.loads {
+		if h.config.RequestScoped && l.caller != nil && l.caller.ended.before(l.ended) {
+			return fmt.Sprintf("the load %v has outlasted %v", l.span, l.caller)
+		}
+	}
+	return ""
+}
+
 // revealsTransaction reports whether a background load has looked for its caller's transaction before the node knew
 // that its loader does so. Such a load gets nil, and is discarded.
 func (h *history) revealsTransaction(l *load) bool {

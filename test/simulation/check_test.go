@@ -102,6 +102,11 @@ var mutants = map[string]mutant{
 	},
 	"a transaction is its caller's": {inTransactionAfter(step{do: get, key: 2}), cancelLoad(1)},
 
+	"a scoped load stays inside its call": {
+		scenario{options: []string{"RequestScoped"}, steps: []step{{do: stickLoader, lasts: 300 * ms}, {do: get}}},
+		func(h *history, reads []*read) { reads[0].ended = h.loads[0].queried },
+	},
+
 	"NoMarkers stores only values": {repeated(0), func(h *history, _ []*read) { h.config.NoMarkers = true }},
 
 	"no increment is lost": {
@@ -586,6 +591,10 @@ var nearMisses = []struct {
 	}},
 	{"RequestScoped, after the loader has returned", "calls keep their deadline", cacheReader, mutant{
 		scenario{options: []string{"RequestScoped"}, steps: []step{{do: get, deadline: 20 * ms}}}, slowRead(0),
+	}},
+	{"RequestScoped, after the stuck loader has returned", "stuck loads are abandoned", cacheReader, mutant{
+		scenario{options: []string{"RequestScoped"}, steps: []step{{do: stickLoader, lasts: 300 * ms}, {do: get}}},
+		func(_ *history, reads []*read) { reads[0].ended.at += time.Second },
 	}},
 	{"RequestScoped, with a failed load", "FailSafe answers", cacheReader, mutant{
 		repeated(60*ms, "SoftTimeout", "RequestScoped"),

@@ -146,6 +146,9 @@ func (w *world) lagsBehind(l *load, commit *write) bool {
 // stick ignores the context of the load, until the load is abandoned and then some.
 func (w *world) stick(lasts time.Duration) {
 	defer w.beginEvent(stickLoader, everyNode)()
+	if lasts == 0 && w.config.RequestScoped {
+		lasts = time.Second // the loader holds its caller, so the run could not end
+	}
 	if lasts == 0 {
 		<-w.ctx.Done()
 		return
