@@ -93,8 +93,8 @@ type Config[V any] struct {
 	// load may outlive its caller.
 	//
 	// When a reader's context ends, the read cancels its load and waits for the loader to return. Other readers of the
-	// key then load for themselves. A loader that outlasts LoadTimeout fails those readers then, but its own caller
-	// waits until it returns, as without a cache.
+	// key then load for themselves. If a loader outlasts LoadTimeout, other readers fail at that timeout. Its own
+	// caller waits until the loader returns, as without a cache.
 	//
 	// A reader that finds an item due for a refresh (RefreshAhead, StaleWhileRevalidate) waits for that refresh,
 	// unless the loader takes its transaction from the context. RefreshInvalidated only rereads Redis, Shadow skips
