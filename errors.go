@@ -57,6 +57,9 @@ var (
 	// Client.Close reports what is left. If the queue is full and an invalidation of the call is lost, the error says
 	// so and does not match ErrPending.
 	//
+	// With Config.Store or Remove, an error matches ErrPending only if that function has succeeded for every key of the
+	// call. Otherwise the database may lack the change, although the node still delivers the invalidation.
+	//
 	// With RequireBus, or without Redis, it may also mean that the bus has not accepted a write's announcement. Redis
 	// may then hold the write, so do not repeat an Update.
 	ErrPending = errs.ErrPending

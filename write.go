@@ -2,6 +2,7 @@ package nearcache
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -85,6 +86,9 @@ func (c *cache) setMany(ctx context.Context, items map[string]erased.Value, opti
 			failures[i] = new(PanicError)
 			failures[i] = c.set(ctx, keys[i], values[i], options)
 		})
+		if slices.ContainsFunc(failures, isFinalFailure) {
+			failures = errs.AllUnfinished(failures)
+		}
 		return eachKeyError(keys, failures)
 	}
 	ttl, err := ttlOverride(c.name(), options)
@@ -94,6 +98,9 @@ func (c *cache) setMany(ctx context.Context, items map[string]erased.Value, opti
 	failures, err := c.writes.SetMany(ctx, keys, values, ttl)
 	return c.writeFailure("set", err, eachKeyError(keys, failures))
 }
+
+// isFinalFailure reports whether a write has failed, and the node does not finish it.
+func isFinalFailure(err error) bool { return err != nil && !errors.Is(err, ErrPending) }
 
 func split(items map[string]erased.Value) (keys []string, values []erased.Value) {
 	keys = slices.AppendSeq(make([]string, 0, len(items)), maps.Keys(items))

@@ -37,6 +37,7 @@ var guarantees = []guarantee{
 	{name: "monotonic reads", readers: cacheReader | mirrorReader, ofRead: checkMonotonic},
 	{name: "no stale fill", readers: cacheReader | derivedReader, ofRead: checkFill},
 	{name: "deleted data stays deleted", readers: bounding, ofRead: checkDeleted},
+	{name: "accepted writes are in the source", ofCall: checkCommitted},
 	{name: "values expire", readers: bounding, ofRead: checkExpiry},
 
 	// check_availability.go

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -313,4 +314,19 @@ func (h *history) mayHaveNextTTL(r *read, from, to time.Duration) bool {
 	t, to := h.items[r.item], to+h.margin()
 	return slices.ContainsFunc(t.writes[1:], func(w *write) bool { return w.version != r.value.Version && w.overlaps(from, to) }) ||
 		slices.ContainsFunc(t.loads, func(l *load) bool { return l != h.loadOf(r) && l.overlaps(from, to) })
+}
+
+// checkCommitted expects that the source has every change of a call with Store or Remove that has returned nil or
+// ErrPending. The caller repeats neither.
+func checkCommitted(h *history, c *call) string {
+	accepted := c.err == nil || errors.Is(c.err, nearcache.ErrPending)
+	if view := h.of(c.cache); !accepted || !view.sourced() || !view.storesThrough(c.do) {
+		return ""
+	}
+	for _, w := range c.writes {
+		if c.ended.before(w.changed) {
+			return fmt.Sprintf("it returned %.200v, and the source lacks its change of %v", c.err, w.item)
+		}
+	}
+	return ""
 }

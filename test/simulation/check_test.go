@@ -123,6 +123,10 @@ var mutants = map[string]mutant{
 	"errors of writes and fences have a cause": {scenario{steps: []step{{do: invalidate}}}, func(h *history, _ []*read) { h.calls[0].err = nearcache.ErrPending }},
 	"FailSafe answers":                         {repeated(60*ms, "FailSafe"), failRead(1)},
 	"BypassRedis does not wait for Redis":      {scenario{steps: []step{{do: get, bypass: nearcache.BypassRedis}}}, slowRead(0)},
+	"accepted writes are in the source": {
+		scenario{[]string{"Store and Remove"}, []step{{do: failSource, lasts: 50 * ms}, {do: remove}}},
+		func(h *history, _ []*read) { h.calls[0].err = nearcache.ErrPending },
+	},
 	"the later bypass holds": {
 		scenario{steps: []step{{do: bypassFleet, bypass: nearcache.BypassL1, lasts: 50 * ms}}},
 		func(h *history, _ []*read) { h.calls[1].bypassed = nearcache.BypassL1 },

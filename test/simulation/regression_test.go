@@ -33,6 +33,10 @@ var queuedBehindAnOrphan = scenario{options: []string{"NegativeTTL", "MaxConcurr
 var regressions = map[string]scenario{
 	"the second input of a diamond is stale":                      staleSideOfADiamond,
 	"a transaction meets the queued key of a batch that has left": queuedBehindAnOrphan,
+	"Store runs into its caller's deadline": {
+		options: []string{"Store and Remove"},
+		steps:   []step{{do: get}, {after: 100 * ms, do: set, deadline: ms}, {after: 100 * ms, do: remove, deadline: ms}},
+	},
 	"another batch takes a transaction's key over, and waits for a slot": {
 		options: []string{"LoadTimeout 2s", "MaxConcurrentLoads", "transaction"},
 		steps: []step{

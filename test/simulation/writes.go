@@ -81,8 +81,8 @@ func (w *world) allowedWrite(s step) step {
 	return s
 }
 
-func (w *world) storesThrough(do action) bool {
-	return w.writeThrough && (do == set || do == update || do == remove)
+func (s *settings) storesThrough(do action) bool {
+	return s.writeThrough && (do == set || do == update || do == remove)
 }
 
 // setsDirectly reports whether writeDirectly sends SET, and not DEL.

@@ -1,6 +1,7 @@
 package write
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -16,17 +17,29 @@ import (
 )
 
 // setThrough writes to the database and then to Redis. It first puts a marker into the key, so that readers wait
-// meanwhile, as they do for a load.
-func (w *Writer) setThrough(ctx context.Context, key string, value erased.Value, s Encoded) error {
+// meanwhile, as they do for a load. stored means that Store has succeeded.
+func (w *Writer) setThrough(ctx context.Context, key string, value erased.Value, s Encoded) (stored bool, err error) {
+	if w.NoRedis {
+		_, err = w.callSource(ctx, func(ctx context.Context) error { return w.Store(ctx, key, value) })
+		return err == nil, err
+	}
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))
 	w.Storing(key, s.TTL) // tell the miss predictor that the marker causes an invalidation too
 	if err := w.Leases.Mark(ctx, w.Keys.Full(key), marker, w.LeaseTTL); err != nil {
 		if !send.NeedsOperator(err) {
-			return node.Outage(ctx, err, "the value is not stored, and Config.Store was not called")
+			return false, node.Outage(ctx, err, "the value is not stored, and Config.Store was not called")
 		}
 		marker = "" // go on without a marker: a full Redis must not block writes to the database
 	}
 	return w.storeUnder(ctx, marker, key, value, &s)
+}
+
+// pendingOnlyIf hides ErrPending in the final result of a Set or Update whose Store has failed or was not called.
+func (w *Writer) pendingOnlyIf(stored bool, failures Failures) Failures {
+	if w.Store == nil || stored {
+		return failures
+	}
+	return errs.AllUnfinished(failures)
 }
 
 // storeUnder calls Store, and then replaces the marker with the value if the key still holds the marker.
@@ -34,12 +47,15 @@ func (w *Writer) setThrough(ctx context.Context, key string, value erased.Value,
 // In every other case, including an error or an empty marker, storeUnder deletes the key. If the marker is gone,
 // another writer has overlapped. The two writers may have reached the database in one order and Redis in the other, and
 // only the database knows which was last.
-func (w *Writer) storeUnder(ctx context.Context, marker, key string, value erased.Value, s *Encoded) error {
+func (w *Writer) storeUnder(
+	ctx context.Context, marker, key string, value erased.Value, s *Encoded,
+) (stored bool, err error) {
 	full := w.Keys.Full(key)
 	lasting, cancel := untilDeadline(ctx)
 	defer cancel()
 	uncommitted, err := w.callSource(ctx, func(ctx context.Context) error { return w.Store(ctx, key, value) })
-	if err == nil {
+	stored = err == nil
+	if stored {
 		err = w.encodeSaved(key, value, s)
 	}
 	if uncommitted && w.LoaderInfo.HasLoader() {
@@ -51,13 +67,13 @@ func (w *Writer) storeUnder(ctx context.Context, marker, key string, value erase
 			replaced, redisErr = w.Leases.Replace(lasting, full, marker, s.Data, s.TTL)
 		}
 		if replaced {
-			return nil
+			return true, nil
 		}
 		if redisErr != nil {
 			err = fmt.Errorf("the source was written, and Redis may not hold the value: %w", redisErr)
 		}
 	}
-	return errs.Join(err, w.delete(lasting, full))
+	return stored, errs.Join(err, w.delete(lasting, full))
 }
 
 // removeThrough calls Remove for each key, and then invalidates the keys, even those for which Remove has failed. After
@@ -80,8 +96,12 @@ func (w *Writer) removeThrough(ctx context.Context, keys []string) Failures {
 	if len(started) == 0 {
 		return failures
 	}
+	allRemoved := cmp.Or(failures...) == nil
 	for n, err := range w.invalidate(ctx, lists.Pick(keys, started)) {
 		failures[started[n]] = errs.Join(failures[started[n]], err)
+	}
+	if !allRemoved {
+		return errs.AllUnfinished(failures)
 	}
 	return failures
 }

@@ -69,7 +69,7 @@ func (w *Writer) tryUpdate(
 		lock = w.Leases.NewLock(w.Keys.Full(key), w.LeaseTTL+w.RemoteTimeout)
 		defer lock.Release(lasting)
 		if failures, err = w.lockFleet(ctx, key, lock); failures != nil || err != nil {
-			return value, false, failures, err
+			return value, false, errs.AllUnfinished(failures), err
 		}
 	}
 	current, exists, old, err := w.Read(ctx, key)
@@ -97,10 +97,10 @@ func (w *Writer) tryUpdate(
 			return value, false, one(err), nil
 		}
 	}
-	conflict := false
+	conflict, stored := false, false
 	failures, err = w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
 		var err error
-		swapped, err = w.swap(ctx, key, lock, old, value, &s)
+		swapped, stored, err = w.swap(ctx, key, lock, old, value, &s)
 		conflict = !swapped && err == nil
 		// After an error reply, Redis still holds the lease, so the deferred Release must remove it. In any other case
 		// the lease is gone, or package l2 has queued its removal.
@@ -118,26 +118,28 @@ func (w *Writer) tryUpdate(
 	if returned, err := w.Codec.Decode(s.Data); err == nil && s.TTL != 0 {
 		value = returned
 	}
-	return value, swapped, failures, err
+	return value, swapped, w.pendingOnlyIf(stored, failures), err
 }
 
-// swap replaces old with the value, if the key still holds old. lock is nil without Store.
+// swap replaces old with the value, if the key still holds old. lock is nil without Store. stored means that
+// Store has succeeded.
 func (w *Writer) swap(
 	ctx context.Context, key string, lock *l2.Lock, old l2.Reply, value erased.Value, s *Encoded,
-) (bool, error) {
+) (swapped, stored bool, err error) {
 	if w.Store == nil {
-		return w.replace(ctx, key, old, s.Setting)
+		swapped, err = w.replace(ctx, key, old, s.Setting)
+		return swapped, false, err
 	}
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))
 	w.Storing(key, s.TTL) // tell the miss predictor that the marker causes an invalidation too
 	if marked, err := w.replace(ctx, key, old, l2.Setting{Data: []byte(marker), TTL: w.LeaseTTL}); !marked {
-		return false, err
+		return false, false, err
 	}
 	lock.Dirty = true
-	err := w.storeUnder(ctx, marker, key, value, s)
+	stored, err = w.storeUnder(ctx, marker, key, value, s)
 	// After these errors, Redis may still hold an old value. The lock stays dirty, so its next holder deletes the key.
 	lock.Dirty = errors.Is(err, errs.ErrPending) || errors.Is(err, errs.ErrLost) || errors.Is(err, errs.ErrClosed)
-	return true, err
+	return true, stored, err
 }
 
 func (w *Writer) replace(ctx context.Context, key string, old l2.Reply, s l2.Setting) (bool, error) {

@@ -182,18 +182,20 @@ func (w *Writer) Set(ctx context.Context, key string, value erased.Value, overri
 	if w.Store != nil && !w.NoRedis && ctx.Err() != nil {
 		return one(background.Cause(ctx)), nil
 	}
-	return w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
+	stored := false
+	failures, err := w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
+		var err error
 		switch {
-		case w.Store != nil && w.NoRedis:
-			_, err := w.callSource(ctx, func(ctx context.Context) error { return w.Store(ctx, key, value) })
-			return one(err)
 		case w.Store != nil:
-			return one(w.setThrough(ctx, key, value, s))
+			stored, err = w.setThrough(ctx, key, value, s)
 		case w.NoRedis || s.TTL == 0:
-			return one(w.delete(ctx, full[0]))
+			err = w.delete(ctx, full[0])
+		default:
+			err = w.put(ctx, full[0], s.Setting)
 		}
-		return one(w.put(ctx, full[0], s.Setting))
+		return one(err)
 	})
+	return w.pendingOnlyIf(stored, failures), err
 }
 
 // SetMany writes items without calling Store. It rejects the whole batch if one key or value is invalid.
