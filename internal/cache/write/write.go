@@ -37,7 +37,7 @@ type Redis interface {
 	DeleteWithTombstones(ctx context.Context, keys []string, goneTTL time.Duration) []error
 	TryPending(ctx context.Context, keys []string)
 	QueueDelete(key string) (queued bool)
-	RunDetached(ctx context.Context, do func(context.Context) error, deleted ...string) error
+	RunDetached(ctx context.Context, do func(context.Context) error) error
 }
 
 // Leases is the part of l2.Leases that a Writer uses.

@@ -19,9 +19,16 @@ import (
 )
 
 // RunDetached runs do to completion, but returns as soon as ctx ends, so that a cancelled request does not cancel its
-// invalidation. deleted lists the keys that do deletes. If the caller has left when do ends, RunDetached evicts and
-// announces those keys itself, and queues them if do has failed.
-func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error, deleted ...string) error {
+// invalidation.
+func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error) error {
+	return r.runDeletion(ctx, do, 0)
+}
+
+// runDeletion is RunDetached for a function that deletes keys. If the caller has left when do ends, runDeletion evicts
+// and announces those keys itself, and queues them if do has failed. For gone, see DeleteWithTombstones.
+func (r *Store) runDeletion(
+	ctx context.Context, do func(context.Context) error, gone time.Duration, deleted ...string,
+) error {
 	if ctx.Done() == nil {
 		return do(ctx)
 	}
@@ -43,10 +50,10 @@ func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error,
 		r.Work.More()
 		go func() {
 			defer r.Work.End()
-			_ = r.Undelivered.retryLater(<-ended, deleted...) // no caller is left to get the error
-			r.evictUnpushed(deleted...)                       // a deletion that fails may have removed some keys too
+			_ = r.Undelivered.retryLater(<-ended, gone, deleted...) // no caller is left to get the error
+			r.evictUnpushed(deleted...)                             // a deletion that fails may have removed some keys too
 			end()
-			_ = r.AnnounceDeleted(context.Background(), deleted, 0) // a failed announcement is queued
+			_ = r.AnnounceDeleted(context.Background(), deleted, gone) // a failed announcement is queued
 		}()
 	}
 	return &detachedError{background.Cause(ctx)}
@@ -68,41 +75,42 @@ func (r *Store) DeleteWithTombstones(ctx context.Context, keys []string, gone ti
 	if ctx.Done() != nil && ctx.Err() == nil && gone == 0 && len(keys) == 1 {
 		sent, err := r.deleteInline(ctx, keys[0])
 		if err != nil {
-			return []error{r.Undelivered.retryLater(err, keys...)}
+			return []error{r.Undelivered.retryLater(err, gone, keys...)}
 		}
 		if sent {
 			return nil
 		}
 	}
 	var each []error
-	err := r.RunDetached(ctx, func(ctx context.Context) error {
+	extra := extraTombstones{gone: gone}
+	err := r.runDeletion(ctx, func(ctx context.Context) error {
 		if len(keys) == 1 || !r.Servers.Slotted() {
-			all, err := r.Tombstones.writeForKeys(ctx, keys, gone)
+			all, err := r.Tombstones.writeForKeys(ctx, keys, extra)
 			if err != nil {
 				return err
 			}
 			return r.delete(ctx, all)
 		}
-		if results := r.deleteByShard(ctx, keys, gone); cmp.Or(results...) != nil {
+		if results := r.deleteByShard(ctx, keys, extra); cmp.Or(results...) != nil {
 			for i, err := range results {
-				results[i] = r.Undelivered.retryLater(err, keys[i])
+				results[i] = r.Undelivered.retryLater(err, gone, keys[i])
 			}
 			each = results
 		}
 		return nil
-	}, keys...)
+	}, gone, keys...)
 	if err != nil { // do not read the variable each: the goroutine may still write it
-		return slices.Repeat([]error{r.Undelivered.retryLater(err, keys...)}, len(keys))
+		return slices.Repeat([]error{r.Undelivered.retryLater(err, gone, keys...)}, len(keys))
 	}
 	return each
 }
 
 // deleteByShard writes the tombstones of keys and then deletes the keys, on all servers in parallel, so that a failed
 // server delays no other. It returns one result per key.
-func (r *Store) deleteByShard(ctx context.Context, keys []string, gone time.Duration) []error {
+func (r *Store) deleteByShard(ctx context.Context, keys []string, extra extraTombstones) []error {
 	results := make([]error, len(keys))
 	_ = servers.Split(keys, r.Servers.Owners(keys), func(_ *servers.Server, indexes []int, own []string) error {
-		all, err := r.Tombstones.writeForKeys(ctx, own, gone)
+		all, err := r.Tombstones.writeForKeys(ctx, own, extra)
 		failures := slices.Repeat([]error{err}, len(own))
 		if err == nil {
 			failures = r.DeleteEach(ctx, all)
@@ -146,16 +154,16 @@ func (r *Store) deleteBatched(ctx context.Context, batched *send.BatchedWrite, k
 		defer cancel()
 		return batched.Wait(ctx)
 	}
-	return true, r.RunDetached(ctx, finish, key)
+	return true, r.runDeletion(ctx, finish, 0, key)
 }
 
 // retryLater queues the keys for redelivery if cause says that their deletion has failed. It returns the error for the
-// caller, which says whether the deletion is pending or lost.
-func (u *Undelivered) retryLater(cause error, keys ...string) error {
+// caller, which says whether the deletion is pending or lost. For gone, see DeleteWithTombstones.
+func (u *Undelivered) retryLater(cause error, gone time.Duration, keys ...string) error {
 	if cause == nil || errors.Is(cause, errs.ErrClosed) {
 		return cause
 	}
-	pending := pendingKey{remaining: 1}
+	pending := deletionWith(gone)
 	if reply.IsDenied(cause) {
 		pending.denied = time.Now()
 	}

@@ -112,17 +112,18 @@ func (p *Pending) awaitDeletesFor(ctx context.Context, overwrites bool, keys ...
 	if failures = p.AwaitDeletes(ctx, keys...); failures == nil || !overwrites {
 		return failures, func(string, error) {}
 	}
-	denied := make(map[string]deletion)
+	denied := make(map[string][]deletion)
 	for i, err := range failures {
 		if reply.IsDenied(err) {
 			failures[i] = nil
-			for _, d := range p.store.Undelivered.due(keys[i]) {
-				denied[d.name] = d
-			}
+			denied[keys[i]] = p.store.Undelivered.due(keys[i])
 		}
 	}
 	return failures, func(key string, err error) {
-		if d, ok := denied[key]; ok && err == nil {
+		if err != nil {
+			return
+		}
+		for _, d := range denied[key] {
 			p.store.Undelivered.complete(d, true)
 		}
 	}
@@ -160,6 +161,7 @@ func (p *Pending) deliver(ctx context.Context, due []deletion) []error {
 	defer u.BeginDelete(found)()
 	keys, announced := make([]string, 0, len(due)), []string(nil)
 	indexes := make(map[string][]int, len(due))
+	var extra extraTombstones
 	for i, key := range found {
 		// Skip a deletion that is no longer pending. Otherwise:
 		//  1. This call takes a snapshot of the pending deletion of k.
@@ -171,14 +173,17 @@ func (p *Pending) deliver(ctx context.Context, due []deletion) []error {
 		if indexes[key] == nil {
 			keys = append(keys, key)
 		}
+		if ttls := due[i].tombstones; ttls != (tombstoneTTLs{}) {
+			lists.Put(&extra.queued, key, ttls)
+		}
 		if !due[i].translated {
-			announced = append(announced, key)
+			announced = append(announced, p.store.withNotes([]string{key}, due[i].tombstones.gone)...)
 		}
 		indexes[key] = append(indexes[key], i)
 	}
-	results := p.store.deleteByShard(ctx, keys, 0)
+	results := p.store.deleteByShard(ctx, keys, extra)
 	if len(announced) > 0 && slices.Contains(results, nil) {
-		p.store.announceLater(p.store.withNotes(announced, 0)...)
+		p.store.announceLater(announced...)
 	}
 	for n, err := range results {
 		if err == nil {

@@ -241,16 +241,36 @@ func (t *Tombstones) writeOrWarn(ctx context.Context, m *tombstoneBatch) error {
 	return nil
 }
 
+// tombstoneTTLs are the TTLs of a key's two tombstones. 0 means that the tombstone is not needed.
+type tombstoneTTLs struct{ lag, gone time.Duration }
+
+func (t tombstoneTTLs) atLeast(other tombstoneTTLs) tombstoneTTLs {
+	return tombstoneTTLs{lag: max(t.lag, other.lag), gone: max(t.gone, other.gone)}
+}
+
+// neededFor returns the TTLs that this node's open caches need for a key.
+func (t *Tombstones) neededFor(key string) (ttls tombstoneTTLs) {
+	ttls.lag, ttls.gone = t.store.Caches.TombstoneTTLs(key)
+	return ttls
+}
+
+// extraTombstones are the tombstones that a deletion needs, whatever this node's open caches need.
+type extraTombstones struct {
+	gone   time.Duration            // for every key of Forget, which fails if Redis refuses the tombstone
+	queued map[string]tombstoneTTLs // by key: what a pending deletion needed when it was queued
+}
+
 // writeForKeys sets the tombstones of keys that are about to be deleted. It returns the keys, followed by the note keys
-// (see Tombstones) to delete with them. gone is the minimum TTL of the tombstones for FailSafe, whatever the caches of
-// this node need.
-func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.Duration) (withNotes []string, err error) {
+// (see Tombstones) to delete with them.
+func (t *Tombstones) writeForKeys(
+	ctx context.Context, keys []string, extra extraTombstones,
+) (withNotes []string, err error) {
 	var m tombstoneBatch
 	withNotes = slices.Clip(keys) // the first append copies the caller's slice
 	for _, key := range keys {
-		lag, wanted := t.store.Caches.TombstoneTTLs(key)
-		t.addLag(&m, key, lag)
-		if ttl := max(wanted, gone); ttl > 0 {
+		ttls := t.neededFor(key).atLeast(extra.queued[key])
+		t.addLag(&m, key, ttls.lag)
+		if ttl := max(ttls.gone, extra.gone); ttl > 0 {
 			note := tombstoneKey(key, NoteSuffix)
 			lists.Put(&m.goneOf, len(m.names), key)
 			m.add(tombstoneKey(key, GoneSuffix), ttl)
@@ -263,7 +283,8 @@ func (t *Tombstones) writeForKeys(ctx context.Context, keys []string, gone time.
 		return keys, nil
 	}
 	for _, err := range t.write(ctx, &m) {
-		if reply.IsError(err) && gone == 0 {
+		refusalLasts := reply.IsError(err) && !reply.IsBusy(err) // a busy server may accept the DEL a moment later
+		if refusalLasts && extra.gone == 0 {
 			t.warnRefused(err)
 		} else if err != nil {
 			return nil, err

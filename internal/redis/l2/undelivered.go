@@ -64,6 +64,13 @@ type pendingKey struct {
 	remaining int       // how many more times to send it; 2 after a failed write: see QueueDelete
 	denied    time.Time // when the ACL last denied the deletion
 
+	// tombstones are those that the deletion needed when it was queued. Its cache may be closed before the delivery.
+	tombstones tombstoneTTLs
+
+	// forgets means that the deletion comes from Forget. The deletion of a prefix cannot replace it, because that
+	// writes only the tombstones that this node's caches need.
+	forgets bool
+
 	// inFlight means that the caller has left, but its deletion is still running and will queue the key again if it
 	// fails. So the deletion does not count as lost yet if the queue is full.
 	inFlight bool
@@ -75,6 +82,11 @@ type pendingKey struct {
 	// find returns the Redis key of a tagged item, which depends on its tags' current generations. It is nil if the
 	// queued name is the Redis key.
 	find func(context.Context) (string, error)
+}
+
+// deletionWith returns a deletion to queue. For gone, see DeleteWithTombstones.
+func deletionWith(gone time.Duration) pendingKey {
+	return pendingKey{remaining: 1, tombstones: tombstoneTTLs{gone: gone}, forgets: gone > 0}
 }
 
 // A pendingPrefix is a prefix whose keys are all to be deleted.
@@ -103,19 +115,21 @@ type inFlightKey struct {
 type deletion struct {
 	name       string
 	version    int
+	ofPrefix   bool
+	tombstones tombstoneTTLs
 	translated bool
 	find       func(context.Context) (string, error)
 }
 
 func (p *pendingKey) snapshot(name string) deletion {
-	return deletion{name: name, version: p.version, translated: p.translated, find: p.find}
+	return deletion{name: name, version: p.version, tombstones: p.tombstones, translated: p.translated, find: p.find}
 }
 
 // A queueLimit bounds the keys of a queue, and the bytes of their names.
 type queueLimit struct{ keys, bytes int }
 
 var (
-	// Beyond deletionLimit, a deletion is lost: see loss.go. Each key takes up to 150 bytes besides its name.
+	// Beyond deletionLimit, a deletion is lost: see loss.go. Each key takes up to 170 bytes besides its name.
 	deletionLimit = queueLimit{keys: 500_000, bytes: 64 << 20}
 
 	// Beyond announcementLimit, the node announces a flush of L1.
@@ -212,13 +226,16 @@ func (u *Undelivered) DeliverLater() {
 // add queues one key, and reports whether the node will deliver it. The caller holds the lock.
 func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 	hidesSlot := pending.find != nil && u.store.Servers.Slotted() // a tagged item, whose slot is not known yet
+	pending.tombstones = pending.tombstones.atLeast(u.store.Tombstones.neededFor(key))
 	if p := u.keys[key]; p != nil {
 		p.version++
+		p.tombstones = p.tombstones.atLeast(pending.tombstones)
+		p.forgets = p.forgets || pending.forgets
 		p.remaining = max(p.remaining, pending.remaining)
 		if !pending.translated { // this node has written the key too, so it must announce the key after all
 			p.translated, p.find = false, pending.find
 		}
-	} else if p := u.covering(key); p != nil && !hidesSlot {
+	} else if p := u.covering(key); p != nil && !hidesSlot && !pending.forgets {
 		p.version = u.nextVersion()
 		lists.Put(&p.queued, tracking.Slot(key), p.version)
 		delete(p.done, key)
@@ -259,7 +276,7 @@ func (u *Undelivered) nextVersion() int {
 	return u.lastVersion
 }
 
-// addPrefix queues a prefix in place of the keys under it. The caller holds the lock.
+// addPrefix queues a prefix in place of the keys under it, except those of Forget. The caller holds the lock.
 func (u *Undelivered) addPrefix(prefix string) {
 	version := u.nextVersion()
 	if p := u.prefixes[prefix]; p != nil {
@@ -269,8 +286,8 @@ func (u *Undelivered) addPrefix(prefix string) {
 	}
 	u.prefixes[prefix] = &pendingPrefix{progress: progress{restarted: version}, version: version, done: make(map[string]bool)}
 	u.Waiting.Add(1)
-	for key := range u.keys {
-		if strings.HasPrefix(key, prefix) {
+	for key, p := range u.keys {
+		if strings.HasPrefix(key, prefix) && !p.forgets {
 			u.remove(key)
 		}
 	}
@@ -294,7 +311,7 @@ func (u *Undelivered) remove(key string) {
 	u.Waiting.Add(-1)
 }
 
-// due returns the pending deletions of keys, without duplicates.
+// due returns the pending deletions of keys. A key of Forget may also have the deletion of a prefix.
 // It copies their names, because a drop-in client's caller may reuse that memory.
 func (u *Undelivered) due(keys ...string) (due []deletion) {
 	u.mu.Lock()
@@ -307,8 +324,12 @@ func (u *Undelivered) due(keys ...string) (due []deletion) {
 		seen[key] = true
 		if p := u.keys[key]; p != nil {
 			due = append(due, p.snapshot(strings.Clone(key)))
-		} else if p := u.covering(key); p != nil && !p.done[key] {
-			due = append(due, deletion{name: strings.Clone(key), version: p.version})
+			if !p.forgets {
+				continue
+			}
+		}
+		if p := u.covering(key); p != nil && !p.done[key] {
+			due = append(due, deletion{name: strings.Clone(key), version: p.version, ofPrefix: true})
 		}
 	}
 	return due
@@ -333,7 +354,7 @@ func (u *Undelivered) complete(d deletion, overwritten bool) {
 		}
 	}
 	switch {
-	case p == nil:
+	case p == nil || d.ofPrefix:
 		if p := u.covering(d.name); p != nil && p.version == d.version && len(p.done) < maxDone {
 			p.done[d.name] = true
 		}
