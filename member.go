@@ -251,6 +251,9 @@ func (m *member) Invalidate(full string, cause localcache.Cause) {
 	if strings.HasPrefix(key, l2.AliveSuffix) {
 		return
 	}
+	if cause == localcache.Broadcast && m.tagged != nil {
+		m.tagged.index.Announced(key)
+	}
 	hash := m.View.Key(key)
 	if activity := m.Node.Watcher.Activity(); activity != nil && cause != localcache.Local {
 		if info, held := m.View.Peek(hash); held && info.State != localcache.Expired {

@@ -20,6 +20,14 @@ func (c cachedGenerations) Cached(ctx context.Context, head, tail string, q read
 	return erased.After[Generation](hit)
 }
 
+func (c cachedGenerations) Peek(name string) (g Generation, held bool) {
+	record, _, held := c.View.PeekValue(c.View.Key(name))
+	if !held {
+		return g, false
+	}
+	return erased.As[Generation](c.Values.Of(record)), true
+}
+
 func (c cachedGenerations) GetMany(
 	ctx context.Context, names []string, o readthrough.Options,
 ) (map[string]Generation, readthrough.Report) {

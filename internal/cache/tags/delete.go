@@ -58,13 +58,16 @@ func (x *Index) Delete(ctx context.Context, keys []string, do func(locations []s
 	learning.Wait()
 	x.evictOutdated(&known, &current)
 
+	var unlocated []string
 	for i, key := range keys {
 		_, unknown := known.locate(key, d.tags[i])
 		_, unconfirmed := current.locate(key, d.tags[i])
 		if cause := cmp.Or(unknown, unconfirmed, elsewhere[i]); cause != nil {
 			d.failures[i] = cmp.Or(d.failures[i], x.deleteLater(key, cause))
+			unlocated = append(unlocated, key)
 		}
 	}
+	x.announceUnlocated(ctx, unlocated)
 	if d.rejection != nil {
 		return d.failures, d.rejection
 	}

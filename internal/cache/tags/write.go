@@ -67,13 +67,18 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 	asking.Wait()
 
 	var located []int
+	var unlocated []string
 	for i, key := range keys {
 		if failures[i] = cmp.Or(failures[i], unregistered[i]); failures[i] == nil {
 			located = append(located, i)
 		} else if change == Set {
 			failures[i] = x.reloadLater(ctx, key, failures[i])
+			if errors.Is(failures[i], errs.ErrPending) || errors.Is(failures[i], errs.ErrLost) {
+				unlocated = append(unlocated, key)
+			}
 		}
 	}
+	x.announceUnlocated(ctx, unlocated)
 	if len(located) > 0 {
 		var results []error
 		results, err = do(lists.Pick(locations, located), located)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 // A brokerLink is one node's connection to the broker. A test can delay what it receives, and delay or refuse what it sends.
 type brokerLink struct {
 	broadcast.Fencer
+	sent atomic.Int64 // frames with messages
 
 	mu       sync.Mutex
 	receiver broadcast.Receiver
@@ -71,6 +73,9 @@ func (l *brokerLink) Send(ctx context.Context, frame broadcast.Frame) error {
 		if err := background.Pause(ctx, sendTime); err != nil {
 			return err
 		}
+	}
+	if !frame.Control {
+		l.sent.Add(1)
 	}
 	return l.Fencer.Send(ctx, frame)
 }
