@@ -157,7 +157,7 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 		for i, err := range r.Pending.deliver(ctx, batch) {
 			switch name := batch[i].name; {
 			case err == nil:
-				progress = true
+				progress = progress || !batch[i].early
 			case reply.IsDenied(err):
 				blocked, failure = err, err
 				u.deny(name)

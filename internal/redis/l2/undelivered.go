@@ -39,6 +39,7 @@ type Undelivered struct {
 	send            func(context.Context) (progress bool, blocked, err error) // one pass over the queue
 	delivered, lost atomic.Uint64
 	closing         atomic.Bool
+	abandoned       abandonedWrites
 	log             ratelimit.Limit
 	warned          bool // the outage has been logged; only the redelivery loop uses it
 
@@ -67,6 +68,10 @@ type pendingKey struct {
 	// tombstones are those that the deletion needed when it was queued. Its cache may be closed before the delivery.
 	tombstones tombstoneTTLs
 
+	// turn selects the abandoned writes that the deletion must follow. While one of them runs, the deletion is sent,
+	// and stays pending.
+	turn Turn
+
 	// forgets means that the deletion comes from Forget. The deletion of a prefix cannot replace it, because that
 	// writes only the tombstones that this node's caches need.
 	forgets bool
@@ -93,6 +98,7 @@ func deletionWith(gone time.Duration) pendingKey {
 type pendingPrefix struct {
 	progress
 	version int             // renewed each time the prefix or one of its keys is queued again
+	turn    Turn            // see pendingKey
 	denied  time.Time       // when the ACL last denied the deletion
 	done    map[string]bool // keys that were already deleted singly, before a read or a write
 }
@@ -116,13 +122,17 @@ type deletion struct {
 	name       string
 	version    int
 	ofPrefix   bool
+	turn       Turn
+	early      bool // Pending.deliver has sent it while an earlier write was running
 	tombstones tombstoneTTLs
 	translated bool
 	find       func(context.Context) (string, error)
 }
 
 func (p *pendingKey) snapshot(name string) deletion {
-	return deletion{name: name, version: p.version, tombstones: p.tombstones, translated: p.translated, find: p.find}
+	return deletion{
+		name: name, version: p.version, turn: p.turn, tombstones: p.tombstones, translated: p.translated, find: p.find,
+	}
 }
 
 // A queueLimit bounds the keys of a queue, and the bytes of their names.
@@ -151,19 +161,34 @@ const (
 //  2. The queued DEL overtakes it on another connection.
 //  3. The SET arrives, and stores a value that may be outdated.
 func (r *Store) QueueDelete(key string) (queued bool) {
-	return r.Undelivered.enqueue(pendingKey{remaining: deletionsAfterWrite}, key)
+	return r.Undelivered.enqueueDeletions(pendingKey{remaining: deletionsAfterWrite, turn: r.Turn()}, key)
 }
 
 // QueueTranslated queues the deletion of an item that a node without this Redis has invalidated on the bus. find
 // returns the Redis key of a tagged item, and is nil if name is the Redis key.
 func (r *Store) QueueTranslated(name string, find func(context.Context) (string, error)) {
-	r.Undelivered.enqueue(pendingKey{remaining: 1, translated: true, find: find}, name)
+	r.Undelivered.enqueueDeletions(pendingKey{remaining: 1, translated: true, find: find}, name)
 }
 
 // QueueLookup queues the deletion of a tagged item, whose Redis key is not known yet. name identifies the item, and
 // find returns its Redis key at delivery. QueueLookup reports false if the queue is full.
 func (r *Store) QueueLookup(name string, find func(context.Context) (string, error)) (queued bool) {
-	return r.Undelivered.enqueue(pendingKey{remaining: 1, find: find}, name)
+	return r.Undelivered.enqueue(pendingKey{remaining: 1, turn: r.Turn(), find: find}, name)
+}
+
+// enqueueDeletions is enqueue for deletions. It adds the tombstones that the cache of each key needs.
+func (u *Undelivered) enqueueDeletions(pending pendingKey, keys ...string) (queued bool) {
+	byTTLs := make(map[tombstoneTTLs][]string)
+	for _, key := range keys {
+		ttls := pending.tombstones.atLeast(u.store.Tombstones.neededFor(key))
+		byTTLs[ttls] = append(byTTLs[ttls], key)
+	}
+	queued = true
+	for ttls, keys := range byTTLs {
+		pending.tombstones = ttls
+		queued = u.enqueue(pending, keys...) && queued
+	}
+	return queued
 }
 
 // enqueue queues keys, and reports whether the node will deliver all of them. It releases the lock after each batch,
@@ -201,6 +226,7 @@ func (u *Undelivered) BeginPrefix(prefix string) (version int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.addPrefix(prefix)
+	u.prefixes[prefix].turn = u.abandoned.turn()
 	return u.prefixes[prefix].version
 }
 
@@ -226,10 +252,10 @@ func (u *Undelivered) DeliverLater() {
 // add queues one key, and reports whether the node will deliver it. The caller holds the lock.
 func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 	hidesSlot := pending.find != nil && u.store.Servers.Slotted() // a tagged item, whose slot is not known yet
-	pending.tombstones = pending.tombstones.atLeast(u.store.Tombstones.neededFor(key))
 	if p := u.keys[key]; p != nil {
 		p.version++
 		p.tombstones = p.tombstones.atLeast(pending.tombstones)
+		p.turn = max(p.turn, pending.turn)
 		p.forgets = p.forgets || pending.forgets
 		p.remaining = max(p.remaining, pending.remaining)
 		if !pending.translated { // this node has written the key too, so it must announce the key after all
@@ -237,6 +263,7 @@ func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 		}
 	} else if p := u.covering(key); p != nil && !hidesSlot && !pending.forgets {
 		p.version = u.nextVersion()
+		p.turn = max(p.turn, pending.turn)
 		lists.Put(&p.queued, tracking.Slot(key), p.version)
 		delete(p.done, key)
 	} else if len(u.keys) < u.limit.keys && u.bytes+len(key) <= u.limit.bytes {
@@ -329,7 +356,7 @@ func (u *Undelivered) due(keys ...string) (due []deletion) {
 			}
 		}
 		if p := u.covering(key); p != nil && !p.done[key] {
-			due = append(due, deletion{name: strings.Clone(key), version: p.version, ofPrefix: true})
+			due = append(due, deletion{name: strings.Clone(key), version: p.version, turn: p.turn, ofPrefix: true})
 		}
 	}
 	return due
