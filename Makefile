@@ -100,11 +100,11 @@ drills:
 
 ## compare this tree with releases, on generated services with slow, limited and batched databases
 ## SEEDS (default 500), SEED (the first seed; without SEEDS, the only one),
-## AGAINST (commits and cache-aside, with commas), SUBJECT (a commit in place of the tree)
+## AGAINST (commits, cache-aside and per-request, with commas), SUBJECT (a commit in place of the tree)
 loads:
 	@releases=$$(scripts/releases) && GOFLAGS="$$(scripts/goflags) -trimpath" GOGC=400 go run ./test/loads \
 		-seed $(or $(SEED),1) -seeds $(or $(SEEDS),$(if $(SEED),1,500)) -subject '$(or $(SUBJECT),tree)' \
-		-against "$(or $(AGAINST),$$(echo "$$releases" | tail -n 2 | tr '\n' ,)cache-aside)"
+		-against "$(or $(AGAINST),$$(echo "$$releases" | tail -n 2 | tr '\n' ,)cache-aside,per-request)"
 
 ## test the bus under every fault of every transport, with a large fleet
 ## NODES (default 100); TESTFLAGS go to go test

@@ -14,9 +14,10 @@ import (
 const (
 	workingTree = "tree"
 	cacheAside  = "cache-aside"
+	perRequest  = "per-request"
 )
 
-func isRelease(name string) bool { return name != cacheAside }
+func isRelease(name string) bool { return name != cacheAside && name != perRequest }
 
 // A workshop builds and runs the sides.
 type workshop struct {
@@ -73,7 +74,7 @@ func (w *workshop) readSources() (version string, err error) {
 
 // identify returns the hash of a commit, because a name such as main moves. Other sides keep their name.
 func (w *workshop) identify(name string) (string, error) {
-	if name == workingTree || name == cacheAside {
+	if name == workingTree || !isRelease(name) {
 		return name, nil
 	}
 	return output(exec.Command("git", "-C", w.root, "rev-parse", "--verify", "--end-of-options", name+"^{commit}"))
@@ -81,7 +82,7 @@ func (w *workshop) identify(name string) (string, error) {
 
 // program returns the binary of a side, and builds it if necessary.
 func (w *workshop) program(id string) (string, error) {
-	if id == workingTree || id == cacheAside {
+	if id == workingTree || !isRelease(id) {
 		program := filepath.Join(w.scratch, "tree.test")
 		if exists(program) {
 			return program, nil

@@ -13,7 +13,7 @@ func main() {
 	first := flag.Uint64("seed", 1, "the first seed")
 	count := flag.Uint64("seeds", 500, "the number of seeds; a single seed is shown in detail")
 	subject := flag.String("subject", workingTree, "the side to judge: "+workingTree+" or a commit")
-	against := flag.String("against", "", "the other sides, with commas: commits and "+cacheAside)
+	against := flag.String("against", "", "the other sides, with commas: commits, "+cacheAside+" and "+perRequest)
 	flag.Parse()
 
 	var seeds []uint64

@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/test/loads/service"
 )
 
-// worstSeeds is how many lost seeds the summary describes for each release.
+// worstSeeds is how many lost seeds the summary describes for each other side.
 const worstSeeds = 30
 
 // A page is text whose tabs form columns.
@@ -30,36 +30,44 @@ func (p *page) String() string {
 // summary reports many seeds.
 func (c comparison) summary() string {
 	var p page
-	p.line("\nside\tmean failed\trows\tmedian p99\t%s loses\t%[1]s wins\tseeds that leak", c.subject.name)
+	p.line("\nside\tmean failed\tfailed in healthy parts\trows\tmedian p99\t%s loses\t%[1]s wins\tseeds that leak", c.subject.name)
 	for _, s := range c.sides() {
-		rows := 0
+		rows, healthyFailed := 0, 0
 		var p99s []time.Duration
 		for _, r := range s.results {
 			rows += r.Rows
+			healthyFailed += r.HealthyFailed
 			p99s = append(p99s, r.P99)
 		}
 		slices.Sort(p99s)
-		p.line("%s\t%.2f %%\t%d\t%v\t%d\t%d\t%d", s.name, s.meanFailedPercent(), rows, short(p99s[len(p99s)/2]),
-			len(lostSeeds(c.subject, s)), len(lostSeeds(s, c.subject)), len(s.leakingSeeds()))
+		p.line("%s\t%.2f %%\t%d\t%d\t%v\t%d\t%d\t%d", s.name, s.meanFailedPercent(), healthyFailed, rows,
+			short(p99s[len(p99s)/2]), len(lostSeeds(c.subject, s)), len(lostSeeds(s, c.subject)), len(s.leakingSeeds()))
 	}
-	for _, release := range c.releases() {
-		lost := lostSeeds(c.subject, release)
-		if len(lost) == 0 {
-			continue
-		}
-		var seeds []uint64
-		for _, i := range lost {
-			seeds = append(seeds, release.results[i].Seed)
-		}
-		p.line("\nLost against %s, the worst first: %v", release.name, seeds)
-		for _, i := range lost[:min(len(lost), worstSeeds)] {
-			c.describeSeed(&p, i)
+	for _, other := range c.others {
+		if isRelease(other.name) {
+			c.describeLost(&p, "Lost against "+other.name+", the worst first", lostSeeds(c.subject, other))
+		} else if other.name == perRequest {
+			c.describeLost(&p, "Healthy parts lost against "+other.name, lostHealthyParts(c.subject, other))
 		}
 	}
 	if seeds := c.subject.leakingSeeds(); len(seeds) > 0 {
 		p.line("\nGoroutines outlive Close in these seeds: %v", seeds)
 	}
 	return p.String()
+}
+
+func (c comparison) describeLost(p *page, title string, indexes []int) {
+	if len(indexes) == 0 {
+		return
+	}
+	var seeds []uint64
+	for _, i := range indexes {
+		seeds = append(seeds, c.subject.results[i].Seed)
+	}
+	p.line("\n%s: %v", title, seeds)
+	for _, i := range indexes[:min(len(indexes), worstSeeds)] {
+		c.describeSeed(p, i)
+	}
 }
 
 // details reports a single seed.
@@ -96,11 +104,11 @@ func (c comparison) describeSeed(p *page, index int) {
 	}
 }
 
-const tallyHeader = "reads\tfailed\trows\tqueries\tcancelled\trefused\tp99"
+const tallyHeader = "reads\tfailed\tin the healthy part\trows\tqueries\tcancelled\trefused\tp99"
 
 func tallyRow(t service.Tally) string {
-	return fmt.Sprintf("%d\t%d (%.1f %%)\t%d\t%d\t%d\t%d\t%v",
-		t.Reads, t.Failed, t.FailedPercent(), t.Rows, t.Queries, t.Cancelled, t.Refused, short(t.P99))
+	return fmt.Sprintf("%d\t%d (%.1f %%)\t%d of %d\t%d\t%d\t%d\t%d\t%v", t.Reads, t.Failed, t.FailedPercent(),
+		t.HealthyFailed, t.HealthyReads, t.Rows, t.Queries, t.Cancelled, t.Refused, short(t.P99))
 }
 
 func short(d time.Duration) time.Duration { return d.Round(time.Millisecond) }

@@ -46,7 +46,7 @@ func (w *workshop) run(name string, seeds []uint64, options runOptions) (side, e
 		return s, err
 	}
 
-	flags := []string{"-results", folder, "-aside=" + strconv.FormatBool(id == cacheAside)}
+	flags := []string{"-results", folder, "-side", id}
 	if options.trace {
 		s.trace = filepath.Join(w.root, "bin", "loads", fmt.Sprintf("%.11s.trace", id))
 		flags = append(flags, "-trace", s.trace)

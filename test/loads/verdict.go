@@ -16,8 +16,9 @@ const (
 
 // These are the required figures.
 const (
-	maxLostPercent = 3
-	maxMeanPoints  = 0.5
+	maxLostPercent        = 3
+	maxHealthyLostPercent = 2
+	maxMeanPoints         = 0.5
 )
 
 // loses reports whether the subject loses a seed. Both sides have made the same reads.
@@ -45,6 +46,18 @@ func lostSeeds(subject, other side) []int {
 	}
 	harmAt := func(i int) float64 { return harm(subject.results[i].Tally, other.results[i].Tally) }
 	slices.SortStableFunc(lost, func(a, b int) int { return cmp.Compare(harmAt(b), harmAt(a)) })
+	return lost
+}
+
+// lostHealthyParts returns the indexes of the results whose healthy part the subject loses.
+func lostHealthyParts(subject, other side) []int {
+	var lost []int
+	for i, own := range subject.results {
+		furtherFailures := own.HealthyFailed - other.results[i].HealthyFailed
+		if own.HealthyReads > 0 && 100*furtherFailures >= losingPoints*own.HealthyReads {
+			lost = append(lost, i)
+		}
+	}
 	return lost
 }
 
@@ -97,6 +110,15 @@ func (c comparison) figures() []figure {
 			name: fmt.Sprintf("seeds lost against %s (%d of %d)", release.name, lost, seeds), unit: "%",
 			value: float64(100*lost) / float64(seeds), limit: maxLostPercent,
 		})
+	}
+	for _, other := range c.others {
+		if other.name == perRequest {
+			lost := len(lostHealthyParts(c.subject, other))
+			figures = append(figures, figure{
+				name: fmt.Sprintf("healthy parts lost against %s (%d of %d)", other.name, lost, seeds), unit: "%",
+				value: float64(100*lost) / float64(seeds), limit: maxHealthyLostPercent,
+			})
+		}
 	}
 	best := slices.MinFunc(releases, func(a, b side) int {
 		return cmp.Compare(a.meanFailedPercent(), b.meanFailedPercent())

@@ -43,7 +43,17 @@ func sideWith(name string, failed ...int) side {
 	return s
 }
 
+// failsHealthyReads returns a side of 100 seeds. The first seeds fail these many of 100 healthy reads.
+func failsHealthyReads(name string, failed ...int) side {
+	s := sideWith(name)
+	for i, n := range failed {
+		s.results[i].HealthyReads, s.results[i].HealthyFailed = 100, n
+	}
+	return s
+}
+
 func TestFigures(t *testing.T) {
+	plain := failsHealthyReads(perRequest, 1, 1, 1)
 	leaking := sideWith("leaking")
 	leaking.results[7].Leaks = []string{"probe"}
 	good, bad := sideWith("good"), sideWith("bad", 900, 900, 900, 900)
@@ -57,6 +67,8 @@ func TestFigures(t *testing.T) {
 		{"mean at its limit", []side{sideWith("tree", 500), good}, ""},
 		{"the best release", []side{sideWith("tree", 501), bad, good}, "mean share of failed reads above good"},
 		{"cache-aside is only reported", []side{bad, bad, sideWith(cacheAside)}, ""},
+		{"2 % of the healthy parts", []side{failsHealthyReads("tree", 4, 4, 3), good, plain}, ""},
+		{"3 % of the healthy parts", []side{failsHealthyReads("tree", 4, 4, 4), good, plain}, "healthy parts lost"},
 		{"the subject leaks", []side{leaking, good}, "goroutines after Close"},
 		{"a release leaks", []side{good, leaking}, ""},
 	} {

@@ -16,9 +16,23 @@ import (
 // Single reads of one node share a load, as with singleflight.DoChan, and that load outlives its readers. Batches and
 // transactions load for themselves. Redis gets half of a read's time, and at most a second.
 func CacheAside(s service.Service, option rueidis.ClientOption, load Loader) (Cache, error) {
+	return newAside(s, option, load, !s.Transactions)
+}
+
+// PerRequest is CacheAside without singleflight. Each read makes its own query, which ends with that read.
+func PerRequest(s service.Service, option rueidis.ClientOption, load Loader) (Cache, error) {
+	return newAside(s, option, load, false)
+}
+
+func newAside(s service.Service, option rueidis.ClientOption, load Loader, shares bool) (Cache, error) {
 	option.DisableRetry = true
 	redis, err := rueidis.NewClient(option)
-	return &aside{service: s, redis: redis, load: load, flights: make(map[string]*flight)}, err
+	a := &aside{service: s, redis: redis, load: load, shares: shares, flights: make(map[string]*flight)}
+	a.slots = unlimited{}
+	if s.MaxConcurrentLoads > 0 {
+		a.slots = make(pool, s.MaxConcurrentLoads)
+	}
+	return a, err
 }
 
 const redisTimeout = time.Second
@@ -27,6 +41,8 @@ type aside struct {
 	service service.Service
 	redis   rueidis.Client
 	load    Loader
+	shares  bool           // single reads share a load
+	slots   limit          // a semaphore in place of MaxConcurrentLoads
 	running sync.WaitGroup // the flights
 
 	mu      sync.Mutex
@@ -41,7 +57,7 @@ type flight struct {
 
 func (a *aside) Get(ctx context.Context, key string) (string, error) {
 	keys := []string{key}
-	if a.service.Transactions {
+	if !a.shares {
 		values, err := a.GetMany(ctx, keys)
 		return values[key], err
 	}
@@ -112,9 +128,14 @@ func (a *aside) fetch(ctx context.Context, keys []string) (values map[string]str
 }
 
 func (a *aside) fill(ctx context.Context, keys []string, store bool) (map[string]string, error) {
+	release, err := a.slots.admit(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, a.service.LoadTimeout)
 	defer cancel()
 	values, err := a.load(ctx, keys)
+	release()
 	if err == nil && store {
 		_ = a.SetMany(ctx, values) // the reader has its values anyway
 	}

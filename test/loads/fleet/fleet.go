@@ -58,7 +58,7 @@ type node struct {
 
 // Run serves the requests of a service on one side. Call it inside a testing/synctest bubble.
 func Run(t *testing.T, s service.Service, side Side) *Log {
-	f := &fleet{t: t, service: s, side: side, redis: nearcachetest.NewRedis(t), log: new(Log)}
+	f := &fleet{t: t, service: s, side: side, redis: nearcachetest.NewRedis(t), log: &Log{service: s}}
 	f.source = newSource(s, f.log)
 	for number := range s.Nodes {
 		f.nodes = append(f.nodes, f.open(number))
@@ -126,7 +126,7 @@ func (f *fleet) fillRedis() {
 
 var errKilled = errors.New("the node was killed")
 
-// disturb does the event. The source sees to SlowSource itself.
+// disturb does the event. The source sees to its own events.
 func (f *fleet) disturb() {
 	e := f.service.Event
 	time.Sleep(e.At)

@@ -67,6 +67,32 @@ func TestSourceAndEvents(t *testing.T) {
 	}
 }
 
+// Key 0 is healthy. Keys 1 and 2 hang, or are read on the sick node.
+func TestSickParts(t *testing.T) {
+	for _, kind := range []service.EventKind{service.LockedTable, service.HungTenant, service.SickNode} {
+		s := threeReads()
+		s.Nodes, s.Event = 2, service.Event{Kind: kind, Lasts: time.Second}
+		s.Requests[0].Node = 1
+		if kind != service.SickNode {
+			s.SickKeys = 2
+		}
+		for _, side := range []fleet.Side{fleet.PerRequest, fleet.Library(nearcache.Options{})} {
+			got := run(t, s, side).Tally(0, fleet.Forever)
+			if got.Failed != 2 || got.HealthyReads != 1 || got.HealthyFailed != 0 {
+				t.Errorf("%v: got %+v, want two failures and one healthy read", s.Event, got)
+			}
+		}
+	}
+}
+
+func TestPerRequestQueriesEndWithTheirReads(t *testing.T) {
+	s := threeReads()
+	s.Source.Load = time.Second
+	if got := run(t, s, fleet.PerRequest).Tally(0, fleet.Forever); got.Cancelled != 3 {
+		t.Errorf("got %+v, want three cancelled queries", got)
+	}
+}
+
 type leftOpen struct{ fleet.Cache }
 
 func (leftOpen) Close() {}

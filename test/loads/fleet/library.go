@@ -3,6 +3,7 @@ package fleet
 import (
 	"context"
 	"log/slog"
+	"strconv"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -11,46 +12,73 @@ import (
 	"github.com/go-nearcache/nearcache/test/loads/service"
 )
 
-const prefix = "item:"
+const prefix, secondPrefix = "item:", "other:"
 
 // Library returns the side of a typed cache. The side sets Redis, Prefixes and Logger in the options.
 func Library(options nearcache.Options) Side {
 	return func(s service.Service, redis rueidis.ClientOption, load Loader) (Cache, error) {
 		options.Redis = redis
-		options.Prefixes = []string{prefix}
+		options.Prefixes = []string{prefix, secondPrefix}
 		options.Logger = slog.New(slog.DiscardHandler)
 		client, err := nearcache.Open(context.Background(), options)
 		if err != nil {
 			return nil, err
 		}
-		cache, err := nearcache.New(client, nearcache.Config[string]{
+		config := nearcache.Config[string]{
 			Name: "items", Prefix: prefix, Codec: nearcache.String(), TTL: s.TTL, LoadTimeout: s.LoadTimeout,
+			RefreshAhead: s.RefreshAhead, MaxConcurrentLoads: s.MaxConcurrentLoads,
 			Load: func(ctx context.Context, key string) (string, error) {
 				values, err := load(ctx, []string{key})
 				return values[key], err
 			},
 			LoadMany: load,
-		})
-		return library{client, cache}, err
+		}
+		l := library{service: s, client: client}
+		l.first, err = nearcache.New(client, config)
+		if err == nil && s.Event.Kind == service.LockedTable {
+			config.Name, config.Prefix = "others", secondPrefix
+			l.second, err = nearcache.New(client, config)
+		}
+		return l, err
 	}
 }
 
 type library struct {
-	client *nearcache.Client
-	cache  *nearcache.Cache[string]
+	service       service.Service
+	client        *nearcache.Client
+	first, second *nearcache.Cache[string] // second is nil without a locked table
 }
 
-func (l library) Get(ctx context.Context, key string) (string, error) { return l.cache.Get(ctx, key) }
+func (l library) cacheOf(name string) *nearcache.Cache[string] {
+	if key, _ := strconv.Atoi(name); l.second != nil && l.service.IsSickKey(key) {
+		return l.second
+	}
+	return l.first
+}
 
+func (l library) Get(ctx context.Context, key string) (string, error) {
+	return l.cacheOf(key).Get(ctx, key)
+}
+
+// GetMany needs keys of one cache.
 func (l library) GetMany(ctx context.Context, keys []string) (map[string]string, error) {
-	return l.cache.GetMany(ctx, keys)
+	return l.cacheOf(keys[0]).GetMany(ctx, keys)
 }
 
 func (l library) SetMany(ctx context.Context, items map[string]string) error {
-	return l.cache.SetMany(ctx, items)
+	byCache := map[*nearcache.Cache[string]]map[string]string{l.first: {}, l.second: {}}
+	for key, value := range items {
+		byCache[l.cacheOf(key)][key] = value
+	}
+	if err := l.first.SetMany(ctx, byCache[l.first]); err != nil || l.second == nil {
+		return err
+	}
+	return l.second.SetMany(ctx, byCache[l.second])
 }
 
-func (l library) Delete(ctx context.Context, key string) error { return l.cache.Delete(ctx, key) }
+func (l library) Delete(ctx context.Context, key string) error {
+	return l.cacheOf(key).Delete(ctx, key)
+}
 
 func (l library) Close() {
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)

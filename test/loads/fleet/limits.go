@@ -19,7 +19,7 @@ type limit interface {
 
 func newLimit(s service.Source) limit {
 	switch s.Limit {
-	case service.Pool:
+	case service.Pool, service.NodePool:
 		return make(pool, s.Capacity)
 	case service.RateWaits, service.RateRefuses:
 		return &rate{used: make(pool, s.Capacity), window: s.Window, refuses: s.Limit == service.RateRefuses}

@@ -18,6 +18,7 @@ import (
 type Log struct {
 	Leaks []string // see service.Result
 
+	service        service.Service
 	start          time.Time
 	mu             sync.Mutex
 	calls, queries []entry
@@ -59,6 +60,12 @@ func (l *Log) Tally(from, until time.Duration) service.Tally {
 		latencies = append(latencies, call.took)
 		if call.err != nil {
 			t.Failed++
+		}
+		if l.service.IsHealthy(call.Request) {
+			t.HealthyReads++
+			if call.err != nil {
+				t.HealthyFailed++
+			}
 		}
 	}
 	if len(latencies) > 0 {

@@ -16,18 +16,21 @@ import (
 )
 
 var (
-	seeds   = flag.String("seeds", "1,2,3", "the seeds to run, with commas")
-	aside   = flag.Bool("aside", false, "run cache-aside in place of the library")
-	results = flag.String("results", "", "the folder that gets a file SEED.json for each seed")
-	trace   = flag.String("trace", "", "the file that gets the calls and queries of the last seed")
+	seeds    = flag.String("seeds", "1,2,3", "the seeds to run, with commas")
+	sideName = flag.String("side", "", "cache-aside or per-request; any other name runs the library")
+	results  = flag.String("results", "", "the folder that gets a file SEED.json for each seed")
+	trace    = flag.String("trace", "", "the file that gets the calls and queries of the last seed")
 )
 
 // TestSeeds is the program of one side: testing/synctest needs a test. The command test/loads sets its flags, and
 // copies no other test into a release. Without flags, the test shows that a few services run and get the right values.
 func TestSeeds(t *testing.T) {
 	side := fleet.Library(nearcache.Options{})
-	if *aside {
+	switch *sideName {
+	case "cache-aside":
 		side = fleet.CacheAside
+	case "per-request":
+		side = fleet.PerRequest
 	}
 	for name := range strings.SplitSeq(*seeds, ",") {
 		seed, err := strconv.ParseUint(name, 10, 64)

@@ -3,6 +3,7 @@ package fleet
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"time"
 
@@ -12,12 +13,18 @@ import (
 // A source answers the queries of all nodes. A query obeys its context, and then frees its capacity at once.
 type source struct {
 	service service.Service
-	limit   limit
+	limits  []limit // by node
 	log     *Log
 }
 
 func newSource(s service.Service, log *Log) *source {
-	return &source{service: s, limit: newLimit(s.Source), log: log}
+	limits := slices.Repeat([]limit{newLimit(s.Source)}, s.Nodes)
+	if s.Source.Limit == service.NodePool {
+		for node := range limits {
+			limits[node] = newLimit(s.Source)
+		}
+	}
+	return &source{service: s, limits: limits, log: log}
 }
 
 func (s *source) load(ctx context.Context, node int, names []string) (map[string]string, error) {
@@ -33,7 +40,12 @@ func (s *source) load(ctx context.Context, node int, names []string) (map[string
 		return nil, err
 	}
 
-	release, err := s.limit.admit(ctx, keys)
+	if node == 0 {
+		if err := s.hangDuring(ctx, service.SickNode); err != nil {
+			return nil, err
+		}
+	}
+	release, err := s.limits[node].admit(ctx, keys)
 	if err != nil && !errors.Is(err, errRefused) {
 		return nil, err // the query gave up before it reached the source
 	}
@@ -50,6 +62,11 @@ func (s *source) load(ctx context.Context, node int, names []string) (map[string
 }
 
 func (s *source) query(ctx context.Context, keys []int) error {
+	if slices.ContainsFunc(keys, s.service.IsSickKey) {
+		if err := s.hangDuring(ctx, s.service.Event.Kind); err != nil {
+			return err
+		}
+	}
 	takes := s.service.Source.Duration(keys)
 	if event := s.service.Event; event.Covers(service.SlowSource, s.log.now()) {
 		takes *= time.Duration(event.Factor)
@@ -60,6 +77,15 @@ func (s *source) query(ctx context.Context, keys []int) error {
 		}
 	}
 	return sleep(ctx, takes)
+}
+
+// hangDuring waits until the end of the event, if an event of that kind is in force.
+func (s *source) hangDuring(ctx context.Context, kind service.EventKind) error {
+	event, now := s.service.Event, s.log.now()
+	if !event.Covers(kind, now) {
+		return nil
+	}
+	return sleep(ctx, event.At+event.Lasts-now)
 }
 
 func sleep(ctx context.Context, length time.Duration) error {

@@ -27,6 +27,9 @@ func (d dice) backlogged() Service {
 		},
 		Event: Event{Kind: SlowSource},
 	}
+	if d.chance(50) {
+		d.mixDeadlines(&s.Traffic, 5, 30)
+	}
 	s.Requests = d.requests(s)
 	d.placeEvent(&s)
 	return s

@@ -23,6 +23,15 @@ func (s Service) cache() string {
 	p.add("%d keys, %d %% in Redis at the start", s.Keys, s.StoredPercent)
 	p.add("TTL %v", s.TTL)
 	p.add("LoadTimeout %v", s.LoadTimeout)
+	if s.SickKeys > 0 {
+		p.add("%d of the keys can hang, and get further reads", s.SickKeys)
+	}
+	if s.RefreshAhead > 0 {
+		p.add("RefreshAhead %v", s.RefreshAhead)
+	}
+	if s.MaxConcurrentLoads > 0 {
+		p.add("MaxConcurrentLoads %d", s.MaxConcurrentLoads)
+	}
 	p.add("round trip %v", s.RoundTrip)
 	if s.Transactions {
 		p.add("loads use the reader's transaction")
@@ -42,6 +51,8 @@ func (s Source) String() string {
 	switch s.Limit {
 	case Pool:
 		p.add("pool of %d", s.Capacity)
+	case NodePool:
+		p.add("pool of %d on each node", s.Capacity)
 	case RateWaits:
 		p.add("delays queries above %d in %v", s.Capacity, s.Window)
 	case RateRefuses:
@@ -55,6 +66,9 @@ func (s Source) String() string {
 func (t Traffic) String() string {
 	var p phrases
 	p.add("%d reads in %v with %s", t.Reads, t.Length, describeDeadline(t.Deadline))
+	if t.PatientPercent > 0 {
+		p.add("%d %% have %s", t.PatientPercent, describeDeadline(t.PatientDeadline))
+	}
 	if t.Bursts > 0 {
 		p.add("%d bursts", t.Bursts)
 	}
@@ -88,6 +102,12 @@ func (e Event) String() string {
 		return fmt.Sprintf("at %v Redis pauses for %v", e.At, e.Lasts)
 	case KilledNode:
 		return fmt.Sprintf("at %v node 0 is killed", e.At)
+	case LockedTable:
+		return fmt.Sprintf("at %v the table of a second cache is locked for %v", e.At, e.Lasts)
+	case HungTenant:
+		return fmt.Sprintf("at %v one tenant hangs for %v", e.At, e.Lasts)
+	case SickNode:
+		return fmt.Sprintf("at %v node 0 gets no connection for %v", e.At, e.Lasts)
 	case RedisOutage:
 		return fmt.Sprintf("at %v Redis is down for %v", e.At, e.Lasts)
 	case LateTracking:

@@ -14,6 +14,9 @@ func Generate(seed uint64) Service {
 	if seed%backlogEvery == 0 {
 		return d.backlogged()
 	}
+	if isPartlySick(seed) {
+		return d.partlySick()
+	}
 	s := Service{
 		Nodes:         oneOf(d, 1, 2, 2, 3, 4, 6),
 		RoundTrip:     d.duration(200*time.Microsecond, 2*ms),

@@ -65,6 +65,12 @@ func TestSeedsCoverKnownSituations(t *testing.T) {
 		"a slow source with a pool": func(s Service) bool {
 			return s.Event.Kind == SlowSource && s.Source.Limit == Pool
 		},
+		"a backlog with mixed deadlines": func(s Service) bool {
+			return s.Event.Kind == SlowSource && s.Traffic.PatientPercent > 0
+		},
+		"a locked table with refreshes": func(s Service) bool { return s.Event.Kind == LockedTable && s.RefreshAhead > 0 },
+		"a hung tenant under a limit":   func(s Service) bool { return s.Event.Kind == HungTenant && s.MaxConcurrentLoads > 0 },
+		"a node without a connection":   func(s Service) bool { return s.Event.Kind == SickNode },
 		"a killed node with slow loads": func(s Service) bool {
 			return s.Event.Kind == KilledNode && s.Source.Load > time.Second
 		},

@@ -20,9 +20,9 @@ func (d dice) requests(s Service) []Request {
 	}
 	for range t.Reads {
 		if d.chance(t.PagePercent) {
-			add(d.arrival(t), GetMany, d.neighbours(s, t.PageSize), t.Deadline)
+			add(d.arrival(t), GetMany, d.neighbours(s, t.PageSize), d.readDeadline(t))
 		} else {
-			add(d.arrival(t), Get, d.neighbours(s, 1), t.Deadline)
+			add(d.arrival(t), Get, d.neighbours(s, 1), d.readDeadline(t))
 		}
 	}
 	for job := range t.Jobs {
@@ -34,6 +34,13 @@ func (d dice) requests(s Service) []Request {
 	}
 	slices.SortStableFunc(all, func(a, b Request) int { return cmp.Compare(a.At, b.At) })
 	return all
+}
+
+func (d dice) readDeadline(t Traffic) time.Duration {
+	if t.PatientPercent > 0 && d.chance(t.PatientPercent) {
+		return t.PatientDeadline
+	}
+	return t.Deadline
 }
 
 func (d dice) arrival(t Traffic) time.Duration {

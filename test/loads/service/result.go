@@ -13,8 +13,9 @@ type Result struct {
 
 // A Tally sums up reads and queries. A batch is one read, and fails if one of its keys fails.
 type Tally struct {
-	Reads, Failed int
-	P99           time.Duration // of all reads, including the failed ones
+	Reads, Failed               int
+	HealthyReads, HealthyFailed int           // those of the reads for which Service.IsHealthy holds
+	P99                         time.Duration // of all reads, including the failed ones
 
 	Rows               int // the keys of all queries that reached the source, whatever became of them
 	Queries            int

@@ -5,15 +5,20 @@ package service
 
 import "time"
 
-// A Service is a fleet of nodes with one cache, one source and at most one event.
+// A Service is a fleet of nodes with one source and at most one event. It has one cache, and a second cache for a
+// LockedTable.
 type Service struct {
 	Nodes     int
 	RoundTrip time.Duration // to Redis
 
 	Keys          int
+	SickKeys      int // the last keys, which a LockedTable or a HungTenant has
 	StoredPercent int // of the keys are in Redis at the start
-	TTL           time.Duration
-	LoadTimeout   time.Duration
+
+	TTL                time.Duration
+	LoadTimeout        time.Duration
+	RefreshAhead       float64
+	MaxConcurrentLoads int
 
 	// Transactions puts each read into a transaction, which the loader uses.
 	Transactions bool
@@ -33,11 +38,11 @@ type Source struct {
 	PerRow      time.Duration // is added for each further key of a batch
 
 	Limit    Limit
-	Capacity int           // connections of a Pool, or queries in a Window
+	Capacity int           // connections of a pool, or queries in a Window
 	Window   time.Duration // of a rate limit
 }
 
-// A Limit says what a source does under pressure. All nodes share the limit.
+// A Limit says what a source does under pressure. All nodes share the limit, except a NodePool.
 type Limit int
 
 // These are the limits.
@@ -47,6 +52,7 @@ const (
 	RateWaits         // a query above the rate waits
 	RateRefuses       // a query above the rate fails
 	OncePerKey        // a query fails while another one has one of its keys, as a token refresh does
+	NodePool          // a query waits for one of its node's connections
 )
 
 // Traffic holds the parameters from which the requests were drawn.
@@ -56,6 +62,9 @@ type Traffic struct {
 	Deadline time.Duration // 0 is none
 	Skewed   bool          // a few keys get most requests
 	Bursts   int           // the reads arrive in this many bursts; 0 is a steady stream
+
+	PatientPercent  int           // of the reads have PatientDeadline in place of Deadline
+	PatientDeadline time.Duration // 0 is none
 
 	PagePercent int // of the reads are batches of PageSize, with the usual deadline
 	PageSize    int
@@ -108,6 +117,9 @@ const (
 	SlowSource             // queries that begin during the event take Factor times as long
 	RedisPause             // Redis executes no command, and catches up afterwards
 	KilledNode             // node 0 dies for good, and later requests go to the other nodes
+	LockedTable            // the queries for the SickKeys hang, and those keys have their own cache
+	HungTenant             // the queries for the SickKeys hang
+	SickNode               // node 0 gets no connection to the source
 	RedisOutage            // Redis resets and refuses connections, and keeps its data
 	LateTracking           // each round trip on a tracking connection takes Delay longer
 )
