@@ -192,6 +192,7 @@ func newPipeline(client *client, config erasedConfig, keys keycodec.Space, notFo
 		SoftTimeout:        config.FailSafe.SoftTimeout,
 		SourceLag:          config.SourceLag,
 		MaxConcurrentLoads: config.MaxConcurrentLoads,
+		MaxOrphanedLoads:   config.MaxOrphanedLoads,
 		TraceKeys:          client.options.TraceKeys,
 		NoMarkers:          config.NoMarkers && !n.NoRedis,
 	})

@@ -79,6 +79,7 @@ func erase[V any](c Config[V]) erasedConfig {
 		Jitter:               c.Jitter,
 		LoadTimeout:          c.LoadTimeout,
 		MaxConcurrentLoads:   c.MaxConcurrentLoads,
+		MaxOrphanedLoads:     c.MaxOrphanedLoads,
 		RequestScoped:        c.RequestScoped,
 		RefreshAhead:         c.RefreshAhead,
 		StaleWhileRevalidate: c.StaleWhileRevalidate,

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
@@ -46,9 +47,9 @@ type Config[V any] struct {
 	// https://github.com/go-nearcache/nearcache/blob/main/docs/loaders.md#the-contract
 	//
 	// Load must obey its context, which ends after LoadTimeout and with the client. After all readers have left, the
-	// context also ends if the result could not be cached, or if the database is overloaded. The context carries the
-	// values of the caller that started the load, but not its cancellation. [Previous] finds the item's previous value
-	// in it. If Load panics, the readers of the key get a PanicError.
+	// context also ends if the result could not be cached, or beyond MaxOrphanedLoads. The context carries the values
+	// of the caller that started the load, but not its cancellation. [Previous] finds the item's previous value in it.
+	// If Load panics, the readers of the key get a PanicError.
 	//
 	// A load may outlive its caller, as a refresh does, and never sees the values of another request. A load that takes
 	// a transaction or a framework's pooled object from its context ends with its caller instead. All readers of a key
@@ -126,6 +127,18 @@ type Config[V any] struct {
 	// A loader that is known to use its reader's transaction or connection does not count towards the limit. Otherwise
 	// it could wait for loaders that are waiting for its connection.
 	MaxConcurrentLoads int
+
+	// MaxOrphanedLoads limits how many overdue loads of this cache go on without a reader on this node. Beyond the
+	// limit, the load that began last is cancelled, so that a locked table or a hanging tenant cannot fill the
+	// connection pool. Default 2.
+	//
+	// A load is overdue after twice the node's usual load time, and never before the node's first successful load.
+	// Readers on other nodes do not count. A refresh has a reader for the timeout of the read that started it. Under
+	// MaxConcurrentLoads, overdue loads without a reader leave one slot to other loads.
+	//
+	// Raise the limit if some items always take much longer than others, and longer than their readers wait. Keep it
+	// well below the size of the pool. CacheStats.LoadsShed counts the cancellations.
+	MaxOrphanedLoads int
 
 	// Entry derives an item's TTLs from its value, in place of TTL and LocalTTL. It is called after a load and a Set,
 	// and on each node that reads the item from Redis, from many goroutines. It must return the same for the same
@@ -394,6 +407,7 @@ func (c erasedConfig) withDefaults() erasedConfig {
 	c.TTL = cmp.Or(c.TTL, DefaultTTL)
 	c.LocalTTL = cmp.Or(c.LocalTTL, c.TTL)
 	c.LoadTimeout = cmp.Or(c.LoadTimeout, DefaultLoadTimeout)
+	c.MaxOrphanedLoads = cmp.Or(c.MaxOrphanedLoads, inflight.DefaultMaxOrphans)
 	if c.Codec.Encode == nil && c.Codec.Decode == nil {
 		c.Codec.Encode, c.Codec.Decode = valuecodec.JSON(c.valueType)
 		c.isJSON = true
@@ -442,6 +456,7 @@ func validateConfig(c erasedConfig, client Options) error {
 		{c.DetachedRefresh && c.RequestScoped, "DetachedRefresh", true,
 			"conflicts with RequestScoped, which keeps every load inside a request: leave one of the two out"},
 		{c.MaxConcurrentLoads < 0, "MaxConcurrentLoads", c.MaxConcurrentLoads, "must be positive, or 0 for no limit"},
+		{c.MaxOrphanedLoads < 0, "MaxOrphanedLoads", c.MaxOrphanedLoads, "must be positive, or 0 for the default"},
 		{c.MaxValueBytes < 0 || c.MaxValueBytes > valuecodec.MaxBytes, "MaxValueBytes", c.MaxValueBytes,
 			"must be from 0 to 512 MB"},
 		{!(c.Jitter >= 0 && c.Jitter < 1), "Jitter", c.Jitter,

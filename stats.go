@@ -58,6 +58,7 @@ type CacheStats struct {
 	LoadsUnasked   uint64 `json:"loads_unasked"`   // values that LoadMany returned for keys that were not requested
 	LoadsAbandoned uint64 `json:"loads_abandoned"` // loader calls that outlasted Config.LoadTimeout
 	LoadsStuck     int64  `json:"loads_stuck"`     // abandoned loader calls that are still running
+	LoadsShed      uint64 `json:"loads_shed"`      // loader calls that Config.MaxOrphanedLoads cancelled
 	LoadsQueued    int    `json:"loads_queued"`    // loader calls that now wait for Config.MaxConcurrentLoads
 
 	Refreshes            uint64 `json:"refreshes"`             // loads that Config.RefreshAhead started
@@ -232,6 +233,7 @@ func (m *member) stats() (_ CacheStats, shadows bool) {
 		LoadsUnasked:         n.LoadsUnasked.Load(),
 		LoadsAbandoned:       n.Abandoned.Load(),
 		LoadsStuck:           n.Stuck.Load(),
+		LoadsShed:            m.LoadsShed(),
 		LoadsQueued:          m.Limiter.Queued(),
 		Refreshes:            n.Refreshes.Load(),
 		RefreshesInvalidated: m.rereads.Load(),
@@ -337,6 +339,7 @@ func (c *client) observe(snapshot *telemetry.Snapshot) {
 			Unstored: int64(n.Unstored), Undecodable: int64(n.Undecodable), FailSafe: int64(n.FailSafe),
 			Oversized: int64(n.Oversized),
 			Abandoned: int64(n.LoadsAbandoned), Stuck: n.LoadsStuck, Queued: int64(n.LoadsQueued),
+			Shed: int64(n.LoadsShed),
 			Shadow: telemetry.Shadow{
 				Enabled: shadows,
 				Same:    int64(n.Shadow.Same), Different: int64(n.Shadow.Different),

@@ -48,8 +48,8 @@ type Config[K comparable, V any] struct {
 	// nearcache.PanicError.
 	//
 	// ctx has the values of the reader that started the computation, but other readers share the result. So ctx ends
-	// after Timeout or with the cache, not with that reader. Once all readers have left, it may be cancelled as a
-	// loader's context is.
+	// after Timeout or with the cache, not with that reader. Once all readers have left, it may be cancelled: see
+	// MaxOrphanedLoads.
 	//
 	// Under an input's Config.MaxConcurrentLoads, the loads that Compute causes have priority, like the loads that a
 	// loader causes. If one of those loads is request-scoped, the computation ends with its reader: see
@@ -64,12 +64,17 @@ type Config[K comparable, V any] struct {
 	// caused a request-scoped load, the reader that started it still waits for it. Default
 	// nearcache.DefaultLoadTimeout.
 	Timeout time.Duration
+
+	// MaxOrphanedLoads limits how many overdue computations go on after their readers have left: see
+	// nearcache.Config.MaxOrphanedLoads. Raise it if some values take much longer than others. Default 2.
+	MaxOrphanedLoads int
 }
 
 // An erasedConfig is a Config without its type parameters.
 type erasedConfig struct {
-	Name         string
-	TTL, Timeout time.Duration
+	Name             string
+	TTL, Timeout     time.Duration
+	MaxOrphanedLoads int
 	types
 }
 
@@ -83,6 +88,8 @@ func (c erasedConfig) validate() error {
 		return errs.Config(c.Name, "TTL", c.TTL, "must be at least 1ms, or 0 to keep a value until an input expires")
 	case c.Timeout < time.Millisecond:
 		return errs.Config(c.Name, "Timeout", c.Timeout, "must be at least 1ms, or 0 for the default")
+	case c.MaxOrphanedLoads < 0:
+		return errs.Config(c.Name, "MaxOrphanedLoads", c.MaxOrphanedLoads, "must be positive, or 0 for the default")
 	}
 	if err := keycodec.CheckType(c.key, true); err != nil {
 		return fmt.Errorf("nearcache: cache %q: %v cannot be a key: %w", c.Name, c.key, err)
@@ -141,7 +148,10 @@ type cache struct {
 
 // New makes a cache of derived values on a client. If the config is invalid, the error names the field and the rule.
 func New[K comparable, V any](client *nearcache.Client, config Config[K, V]) (*Cache[K, V], error) {
-	untyped := erasedConfig{Name: config.Name, TTL: config.TTL, Timeout: config.Timeout, types: typesOf(config.Compute)}
+	untyped := erasedConfig{
+		Name: config.Name, TTL: config.TTL, Timeout: config.Timeout, MaxOrphanedLoads: config.MaxOrphanedLoads,
+		types: typesOf(config.Compute),
+	}
 	core, err := open(client, untyped)
 	if err != nil {
 		return nil, err
@@ -176,6 +186,8 @@ func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 		queues: make(map[anyKey]*queue),
 	}
 	c.scope, c.view = n.NewScope(config.Name), config.newView(n.Local, config.Name)
+	c.demand.MaxOrphans, c.demand.Slots = cmp.Or(config.MaxOrphanedLoads, inflight.DefaultMaxOrphans), &c.limiter
+	c.demand.OnSlowItem = readthrough.SlowItemAdvice(n, config.Name)
 	c.base = c.view.Key("")
 	c.switches.Init(n)
 	c.watch = readonly.NewWatch[localcache.Key](config.Name, n.OnModified)

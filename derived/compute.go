@@ -168,6 +168,9 @@ func (c *cache) compute(ctx context.Context, request *reqctx.Request, run *compu
 	if run.answer.foreign.Is() {
 		inputsOf(r).Refuse("", "Compute has returned the error of another context")
 	}
+	if run.answer.foreign.IsUnknown() && errors.Is(r.err, context.Canceled) {
+		c.demand.CancelledFromOutside()
+	}
 	if err := inputsOf(r).Seal(); err != nil {
 		r.err = fmt.Errorf("nearcache: cache %q: %w", c.config.Name, err)
 	}
@@ -240,7 +243,6 @@ func (c *cache) call(
 	ctx, cancel := load.WithTimeout(run.attach(ctx), c.config.Timeout)
 	defer cancel()
 	if run.own == 0 {
-		c.demand.MakeRoom()
 		end := c.demand.Begin([]localcache.Key{run.key.hash}, localcache.Never, load.Cancel)
 		defer func() { end(errs.Failure(err) == nil) }()
 	}

@@ -41,6 +41,7 @@
 //	nearcache.load.unstored*             counter {load}           nearcache.cache
 //	nearcache.load.abandoned*            counter {call}           nearcache.cache
 //	nearcache.load.stuck*                updowncounter {call}     nearcache.cache
+//	nearcache.load.shed*                 counter {call}           nearcache.cache
 //	nearcache.load.queue.length*         updowncounter {call}     nearcache.cache
 //	nearcache.load.queue.wait            histogram s              nearcache.cache
 //	nearcache.value.undecodable*         counter {value}          nearcache.cache

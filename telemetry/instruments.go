@@ -64,6 +64,7 @@ type instruments struct {
 	oversized      metric.Int64ObservableCounter
 	failSafe       metric.Int64ObservableCounter
 	abandoned      metric.Int64ObservableCounter
+	shed           metric.Int64ObservableCounter
 	stuck          metric.Int64ObservableUpDownCounter
 	queued         metric.Int64ObservableUpDownCounter
 	shadows        metric.Int64ObservableCounter
@@ -136,6 +137,8 @@ func (i *instruments) create(meter metric.Meter) error {
 		"Loader calls that did not return after their timeout, and whose result is discarded.")
 	i.stuck = m.observableUpDownCounter("nearcache.load.stuck", "{call}",
 		"Abandoned loader calls that are still running.")
+	i.shed = m.observableCounter("nearcache.load.shed", "{call}",
+		"Overdue loader calls without a reader that were cancelled because of MaxOrphanedLoads.")
 	i.queued = m.observableUpDownCounter("nearcache.load.queue.length", "{call}",
 		"Loader calls that wait because the cache's limit of concurrent loads is reached.")
 	i.shadows = m.observableCounter("nearcache.shadow.comparisons", "{comparison}",

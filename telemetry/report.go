@@ -57,6 +57,7 @@ func (r *reporter) cache(c *CacheSnapshot) {
 	r.count(r.failSafe, c.FailSafe, cache)
 	r.count(r.abandoned, c.Abandoned, cache)
 	r.count(r.stuck, c.Stuck, cache)
+	r.count(r.shed, c.Shed, cache)
 	r.count(r.queued, c.Queued, cache)
 	if s := &c.Shadow; s.Enabled {
 		r.split(r.shadows, resultKey, []part{

@@ -14,6 +14,7 @@ type Request struct {
 	endless
 	keys     *Keys
 	deadline time.Time       // of the caller, or zero
+	timeout  time.Duration   // from Borrow to the deadline, or NoTimeout
 	done     <-chan struct{} // of the caller
 	outer    *Load           // the load whose loader makes this nested call, or nil
 
@@ -29,8 +30,10 @@ type Request struct {
 
 // Borrow returns the Request for a call with ctx. The caller must call Leave before that call returns.
 func (k *Keys) Borrow(ctx context.Context) *Request {
-	r := &Request{keys: k, done: ctx.Done()}
-	r.deadline, _ = ctx.Deadline()
+	r := &Request{keys: k, done: ctx.Done(), timeout: NoTimeout}
+	if deadline, limited := ctx.Deadline(); limited {
+		r.deadline, r.timeout = deadline, time.Until(deadline)
+	}
 	r.copies, r.rest = copyAll(ctx)
 	if r.rest != nil {
 		r.outer, _ = r.rest.Value(loadKey{}).(*Load)

@@ -26,6 +26,7 @@ func full(s *telemetry.Snapshot) {
 		Verification: telemetry.Verification{Enabled: true, Coherent: 300, Wrong: 100, Unresolved: 41, Skipped: 42},
 
 		Unstored: 43, Undecodable: 44, FailSafe: 45, Abandoned: 53, Stuck: 54, Queued: 55, Oversized: 59,
+		Shed: 64,
 		Shadow: telemetry.Shadow{Enabled: true, Same: 46, Different: 47, Unresolved: 48, Skipped: 49},
 	})
 	s.Refusals = append(s.Refusals, telemetry.Refusal{Server: telemetry.Server{Address: "127.0.0.1", Port: 6379}, Reason: "memory", Operation: "write"})
@@ -100,6 +101,7 @@ nearcache.verifications counter {verification} {nearcache.cache=users nearcache.
 nearcache.load.unstored counter {load} {nearcache.cache=users nearcache.name=CLIENT} 43
 nearcache.load.abandoned counter {call} {nearcache.cache=users nearcache.name=CLIENT} 53
 nearcache.load.stuck updowncounter {call} {nearcache.cache=users nearcache.name=CLIENT} 54
+nearcache.load.shed counter {call} {nearcache.cache=users nearcache.name=CLIENT} 64
 nearcache.load.queue.length updowncounter {call} {nearcache.cache=users nearcache.name=CLIENT} 55
 nearcache.value.undecodable counter {value} {nearcache.cache=users nearcache.name=CLIENT} 44
 nearcache.failsafe.served counter {request} {nearcache.cache=users nearcache.name=CLIENT} 45

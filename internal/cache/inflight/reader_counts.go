@@ -1,7 +1,6 @@
 package inflight
 
 import (
-	"container/list"
 	"slices"
 	"sync"
 	"time"
@@ -10,17 +9,28 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
+// DefaultMaxOrphans is the default of Config.MaxOrphanedLoads. It leaves half of the smallest usual pool free.
+const DefaultMaxOrphans = minPool / 2
+
 // ReaderCounts counts the readers that wait for each key of a cache. A loader call whose readers have all left is an
 // orphan. An orphan normally goes on, because later readers can use its result. ReaderCounts cancels it in two cases:
 //
 //   - The result could not be cached.
-//   - The database has fallen behind, and a newer load needs its capacity: see MakeRoom.
+//   - More than MaxOrphans orphans are overdue: see shedder.
 //
-// The zero value is ready.
+// Set the exported fields before use.
 type ReaderCounts struct {
+	MaxOrphans int
+	Slots      *Limiter // the cache's limit of concurrent loads, of which overdue orphans leave one slot free
+
+	// OnSlowItem is called when an overdue orphan succeeds, and others were cancelled while it ran. Those may have been
+	// slow too, and not stuck.
+	OnSlowItem func()
+
 	mu      sync.Mutex
 	byKey   map[localcache.Key]*keyCounts
-	shedder *shedder // nil before the first loader call
+	shedder shedder
+	timer   *time.Timer // calls EnforceLimit when the next orphan beyond the limit is overdue; may be nil
 }
 
 // A keyCounts has the readers and the loader calls of one key.
@@ -34,16 +44,17 @@ func (counts *keyCounts) wanted() bool { return counts != nil && counts.waiting+
 
 // A runningCall is a loader call between Begin and its end.
 type runningCall struct {
-	keys      []localcache.Key
-	cancel    func()
-	began     localcache.Instant
-	keptUntil localcache.Instant
-	ahead     int           // how many other loader calls were running when this call began
-	wanted    int           // how many of its keys have readers; at 0 the call may be cancelled
-	place     *list.Element // its element in shedder.orphans, or nil
-	expiry    *time.Timer   // cancels the call at keptUntil if it has no reader; may be nil
-	cancelled bool
-	counted   bool // the call has lost its readers, and is counted in shedder.late
+	keys       []localcache.Key
+	cancel     func()
+	began      localcache.Instant
+	keptUntil  localcache.Instant
+	serial     uint64      // orders the calls by their start
+	shedBefore uint64      // shedder.shed when this call began
+	ahead      int         // how many other loader calls were running when this call began
+	wanted     int         // how many of its keys have readers; at 0 the call may be cancelled
+	expiry     *time.Timer // cancels the call at keptUntil if it has no reader; may be nil
+	cancelled  bool
+	wasOrphan  bool
 }
 
 // Join counts a reader that waits for some keys. The reader must call Leave or LeaveAfter.
@@ -104,6 +115,7 @@ func (rc *ReaderCounts) change(keys []localcache.Key, apply func(*keyCounts)) {
 		}
 		rc.closeIfIdle(key, counts)
 	}
+	rc.enforceLimit()
 	if len(rc.byKey) == 0 && len(keys) > keptFlights {
 		rc.byKey = nil // frees the memory of a large batch, because a Go map does not shrink
 	}
@@ -131,10 +143,8 @@ func (rc *ReaderCounts) Begin(keys []localcache.Key, keptUntil localcache.Instan
 	c := &runningCall{keys: keys, cancel: cancel, began: localcache.Now(), keptUntil: keptUntil}
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
-	if rc.shedder == nil {
-		rc.shedder = new(shedder)
-	}
-	c.ahead = rc.shedder.running
+	c.serial, c.ahead, c.shedBefore = rc.shedder.begun, rc.shedder.running, rc.shedder.shed
+	rc.shedder.begun++
 	rc.shedder.running++
 	for _, key := range keys {
 		counts := rc.open(key)
@@ -144,10 +154,15 @@ func (rc *ReaderCounts) Begin(keys []localcache.Key, keptUntil localcache.Instan
 		}
 	}
 	rc.orphanIfUnwanted(c)
-	return func(succeeded bool) { rc.end(c, succeeded) }
+	rc.enforceLimit()
+	return func(succeeded bool) {
+		if wasSlow := rc.end(c, succeeded); wasSlow {
+			rc.OnSlowItem()
+		}
+	}
 }
 
-func (rc *ReaderCounts) end(c *runningCall, succeeded bool) {
+func (rc *ReaderCounts) end(c *runningCall, succeeded bool) (wasSlow bool) {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	for _, key := range c.keys {
@@ -157,9 +172,15 @@ func (rc *ReaderCounts) end(c *runningCall, succeeded bool) {
 	}
 	rc.adopt(c)
 	rc.shedder.running--
-	if succeeded && !c.cancelled {
-		rc.shedder.finished(c)
+	switch {
+	case !succeeded, c.cancelled:
+	case rc.shedder.overdue(c): // the call may have waited in a queue, so it must not raise the usual time
+		wasSlow = c.wasOrphan && rc.shedder.shed > c.shedBefore
+	default:
+		rc.shedder.learn(c)
 	}
+	rc.enforceLimit()
+	return wasSlow
 }
 
 func (rc *ReaderCounts) orphanIfUnwanted(c *runningCall) {
@@ -180,50 +201,67 @@ func (rc *ReaderCounts) orphanIfUnwanted(c *runningCall) {
 
 // adopt takes a loader call off the list of calls without a reader, and stops the timer that would cancel it.
 func (rc *ReaderCounts) adopt(c *runningCall) {
-	if c.place != nil {
-		rc.shedder.orphans.Remove(c.place)
-		c.place = nil
-	}
+	rc.shedder.remove(c)
 	if c.expiry != nil {
 		c.expiry.Stop()
 	}
 }
 
-// MakeRoom cancels one load without a reader if the database has fallen behind: see shedder. Call it before each loader
-// call.
-func (rc *ReaderCounts) MakeRoom() {
+// EnforceLimit cancels the overdue orphans beyond the limit. Call it when a load begins to wait for a slot.
+func (rc *ReaderCounts) EnforceLimit() {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
-	if rc.shedder == nil {
-		return
+	rc.enforceLimit()
+}
+
+func (rc *ReaderCounts) enforceLimit() {
+	if rc.timer != nil {
+		rc.timer.Stop()
 	}
-	if c := rc.shedder.victim(); c != nil {
+	limit := rc.limit()
+	for c := rc.shedder.surplus(limit); c != nil; c = rc.shedder.surplus(limit) {
+		if wait := rc.shedder.untilOverdue(c); wait > 0 {
+			rc.timer = time.AfterFunc(wait, rc.EnforceLimit)
+			return
+		}
 		rc.adopt(c)
+		rc.shedder.shed++
 		c.cancelled = true
 		c.cancel()
 	}
 }
 
-// CancelledFromOutside records that a loader call has failed with the cancellation of another context. If MakeRoom has
-// cancelled any load, load shedding stops for good, because MakeRoom may have caused the failure:
+// limit returns how many overdue orphans may run. An orphan keeps the only slot until another load waits for it,
+// because a slow item could otherwise never reach the cache.
+func (rc *ReaderCounts) limit() int {
+	if slots := rc.Slots.Max; slots > 1 || slots == 1 && rc.Slots.Queued() > 0 {
+		return min(rc.MaxOrphans, slots-1)
+	}
+	return rc.MaxOrphans
+}
+
+// CancelledFromOutside records that a loader call has failed with the cancellation of another context. If the limit has
+// cancelled any call, it may have caused that failure, and is turned off for good:
 //
 //  1. Loads A and B share one query through a singleflight or a dataloader. The query has the context of A.
-//  2. MakeRoom cancels A, which has no reader.
+//  2. The limit cancels A, which has no reader.
 //  3. B fails too, although its reader still waits.
 func (rc *ReaderCounts) CancelledFromOutside() {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
-	if s := rc.shedder; s != nil && len(s.spared) > 0 {
-		s.coupled = true
-	}
+	rc.shedder.coupled = rc.shedder.shed > 0
+}
+
+// Shed returns how many calls the limit has cancelled.
+func (rc *ReaderCounts) Shed() uint64 {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	return rc.shedder.shed
 }
 
 // Usual returns how long a loader call takes while the database is healthy. It is 0 until a call has succeeded.
 func (rc *ReaderCounts) Usual() time.Duration {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
-	if rc.shedder == nil {
-		return 0
-	}
 	return rc.shedder.usual
 }

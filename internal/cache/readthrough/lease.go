@@ -51,7 +51,6 @@ func (a *attempt) leased() bool { return a.marker != "" || a.election != nil }
 // attempt takes the leases for some flights, calls the loader once, and stores the results. A flight whose key is
 // already being loaded waits for that load instead.
 func (r *read) attempt(ctx context.Context, flights []*flight) {
-	r.readerCounts.MakeRoom()
 	flights, slot := r.admit(ctx, flights)
 	defer slot.Release()
 	attempts := r.claim(ctx, flights)

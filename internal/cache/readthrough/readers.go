@@ -1,11 +1,17 @@
 package readthrough
 
 import (
+	"context"
 	"errors"
+	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -50,16 +56,47 @@ func (p *Pipeline) awaited(f *flight) bool { return p.readerCounts.Of(f.Key).Wai
 // cancelIfUnwanted lets inflight.ReaderCounts cancel a loader call whose readers have all left. Call end when the
 // loader has returned.
 func (r *read) cancelIfUnwanted(attempts []*attempt, cancel func()) (end func(succeeded bool)) {
-	// Other loads need no cancellation. Loads that store nothing end with their caller, and refreshes are limited in
-	// number.
-	if r.plan.lease != toFill && r.plan.lease != toUpdate {
+	if r.plan.lease == noLease { // a load that stores nothing ends with its caller
 		return func(bool) {}
 	}
 	var keptUntil localcache.Instant
 	for _, a := range attempts {
 		keptUntil = max(keptUntil, r.keptUntil(a))
 	}
-	return r.readerCounts.Begin(lists.Map(attempts, func(a *attempt) localcache.Key { return a.Key }), keptUntil, cancel)
+	keys := lists.Map(attempts, func(a *attempt) localcache.Key { return a.Key })
+	if r.plan.lease == toRefresh {
+		return r.beginRefresh(keys, keptUntil, cancel)
+	}
+	return r.readerCounts.Begin(keys, keptUntil, cancel)
+}
+
+// beginRefresh is ReaderCounts.Begin for a refresh. The read that has started the refresh counts as its reader for the
+// length of that read's timeout. Its own query would have run as long. If a refresh had no reader from its start, a
+// burst of healthy refreshes would queue for the connection pool, look overdue, and be cancelled.
+func (r *read) beginRefresh(keys []localcache.Key, keptUntil localcache.Instant, cancel func()) func(succeeded bool) {
+	counts := &r.readerCounts
+	counts.Join(keys...)
+	leave := sync.OnceFunc(func() { counts.Leave(keys...) })
+	timeout := time.AfterFunc(reqctx.TimeoutOf(r.origin()), leave)
+	end := counts.Begin(keys, keptUntil, cancel)
+	return func(succeeded bool) {
+		end(succeeded)
+		timeout.Stop()
+		leave()
+	}
+}
+
+// LoadsShed returns how many loader calls Config.MaxOrphanedLoads has cancelled.
+func (p *Pipeline) LoadsShed() uint64 { return p.readerCounts.Shed() }
+
+// SlowItemAdvice returns the function for ReaderCounts.OnSlowItem of a cache. It logs once.
+func SlowItemAdvice(n *node.Node, cache string) func() {
+	return sync.OnceFunc(func() {
+		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
+			"nearcache: a slow load succeeded after others were cancelled for lack of a reader: "+
+				"if some items are always slow, raise Config.MaxOrphanedLoads",
+			slog.String("cache", cache))
+	})
 }
 
 // keptUntil returns until when the result of a load that begins now could be cached for later readers, or 0 if it

@@ -24,7 +24,7 @@ func TestJSONOfStatsIsStable(t *testing.T) {
 			RemoteHits: 6, RemoteNegatives: 7, RemoteMisses: 8, LeaseWaits: 9,
 			Loads: 10, LoadNegatives: 11, LoadErrors: 12, LoadsUnasked: 44, Refreshes: 45, Unstored: 13, Undecodable: 14,
 			Oversized: 46, FailSafe: 47, RefreshesInvalidated: 48, RefreshesRefused: 49, EventsLost: 50, Announced: 55, Unheld: 56,
-			LoadsAbandoned: 61, LoadsStuck: 62, LoadsQueued: 63,
+			LoadsAbandoned: 61, LoadsStuck: 62, LoadsShed: 64, LoadsQueued: 63,
 			Shadow: nearcache.ShadowStats{Same: 51, Different: 52, Unresolved: 53, Skipped: 54},
 			Verify: nearcache.VerifyStats{Coherent: 15, Wrong: 16, Unresolved: 17, Skipped: 18},
 		}},
@@ -48,7 +48,7 @@ func TestJSONOfStatsIsStable(t *testing.T) {
 	}{
 		"stats": {stats, `{"caches":{"users":{"local_hits":1,"local_negatives":2,"local_stale":3,"local_misses":4,"local_bypasses":42,"local_uncached":43,"coalesced":5,` +
 			`"remote_hits":6,"remote_negatives":7,"remote_misses":8,"lease_waits":9,` +
-			`"loads":10,"load_negatives":11,"load_errors":12,"loads_unasked":44,"loads_abandoned":61,"loads_stuck":62,"loads_queued":63,"refreshes":45,"refreshes_invalidated":48,"refreshes_refused":49,"unstored":13,"undecodable":14,"oversized":46,"fail_safe":47,"events_lost":50,"announced":55,"unheld":56,` +
+			`"loads":10,"load_negatives":11,"load_errors":12,"loads_unasked":44,"loads_abandoned":61,"loads_stuck":62,"loads_shed":64,"loads_queued":63,"refreshes":45,"refreshes_invalidated":48,"refreshes_refused":49,"unstored":13,"undecodable":14,"oversized":46,"fail_safe":47,"events_lost":50,"announced":55,"unheld":56,` +
 			`"verify":{"coherent":15,"wrong":16,"unresolved":17,"skipped":18},"shadow":{"same":51,"different":52,"unresolved":53,"skipped":54}}},` +
 			`"local":{"items":19,"bytes":20,"max_bytes":21,` +
 			`"fills":{"accepted":22,"invalidated":23,"epoch":24,"capacity":25,"closed":26},` +

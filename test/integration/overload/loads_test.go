@@ -57,20 +57,35 @@ func errorOf[V any](_ V, err error) error { return err }
 
 // typedAndDerived runs a test on a cache, and on derived values that copy its items.
 func typedAndDerived(t *testing.T, test func(t *testing.T, db *source, cache getter)) {
+	typedAndDerivedWithLimit(t, 0, test)
+}
+
+func typedAndDerivedWithLimit(t *testing.T, maxOrphans int, test func(t *testing.T, db *source, cache getter)) {
 	for _, name := range []string{"typed", "derived"} {
 		RunVirtual(t, name, func(t *testing.T) {
 			db, client := new(source), Open(t, OptionsFor(StartMemory(t)))
-			items := StringCache(t, client, db.load)
+			items := NewCache(t, client, nearcache.Config[string]{Load: db.load, MaxOrphanedLoads: maxOrphans})
 			var cache getter = items
 			if name == "derived" {
 				pages, err := derived.New(client, derived.Config[string, string]{
-					Name: "pages", Compute: func(ctx context.Context, key string) (string, error) { return items.Get(ctx, key) },
+					Name: "pages", MaxOrphanedLoads: maxOrphans,
+					Compute: func(ctx context.Context, key string) (string, error) { return items.Get(ctx, key) },
 				})
 				Check(t, err)
 				cache = pages
 			}
 			test(t, db, cache)
 		})
+	}
+}
+
+// slowOrFast returns a loader that asks slow for the keys that begin with "slow", and fast for the others.
+func slowOrFast(slow, fast *source) func(context.Context, string) (string, error) {
+	return func(ctx context.Context, key string) (string, error) {
+		if strings.HasPrefix(key, "slow") {
+			return slow.load(ctx, key)
+		}
+		return fast.load(ctx, key)
 	}
 }
 
@@ -109,7 +124,15 @@ func TestBacklogOnASlowSourceIsShed(t *testing.T) {
 		if n := db.running.Load(); n > 8 {
 			t.Errorf("%d loads run without a reader", n)
 		}
-		// The items may just be slow, so they are not cancelled twice.
+	})
+}
+
+func TestSourceThatHasBecomeSlowFillsTheCacheUnderAHigherLimit(t *testing.T) {
+	typedAndDerivedWithLimit(t, 50, func(t *testing.T, db *source, cache getter) {
+		db.took = 5 * time.Millisecond
+		Check(t, errorOf(cache.Get(t.Context(), "usual")))
+		db.took = 3 * time.Second
+		keys := Numbered("", 50)
 		giveUpOn(t, cache, keys)
 		time.Sleep(db.took)
 		for _, key := range keys {
@@ -118,16 +141,11 @@ func TestBacklogOnASlowSourceIsShed(t *testing.T) {
 	})
 }
 
-// Fast loads show that the source is healthy, although the slow items are overdue.
+// The slow items are overdue, so they need a higher limit.
 func TestSlowItemsBesideFastOnesAreNotCancelled(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		fast, slow := &source{took: time.Millisecond}, &source{took: 3 * time.Second}
-		cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), func(ctx context.Context, key string) (string, error) {
-			if strings.HasPrefix(key, "slow") {
-				return slow.load(ctx, key)
-			}
-			return fast.load(ctx, key)
-		})
+		cache := newNode(t, StartMemory(t), nearcache.Config[string]{Load: slowOrFast(slow, fast), MaxOrphanedLoads: 20})
 		for _, key := range Numbered("", 20) {
 			Want(t, cache, key, key)
 			giveUpOn(t, cache, []string{"slow" + key})
@@ -330,11 +348,11 @@ func TestOneFastLoadDoesNotMakeTheOthersOverdue(t *testing.T) {
 	})
 }
 
-// After one fast load, all others look overdue. Their readers get them, so the source is healthy.
+// After one fast load, all others are overdue. Only those without a reader count towards the limit.
 func TestSourceThatAnswersItsReadersIsNotBehind(t *testing.T) {
 	for name, impatient := range map[string]int{"few leave": 10, "many leave": 50} {
 		t.Run(name, func(t *testing.T) {
-			typedAndDerived(t, func(t *testing.T, db *source, cache getter) {
+			typedAndDerivedWithLimit(t, impatient, func(t *testing.T, db *source, cache getter) {
 				db.took = 2 * ms
 				Check(t, errorOf(cache.Get(t.Context(), "fast")))
 				db.took = time.Second
@@ -396,16 +414,11 @@ func TestLongBacklogIsShedBesideFastLoads(t *testing.T) {
 	})
 }
 
-// Many slow items beside fast ones look like that backlog, although the source is healthy.
+// Many slow items beside fast ones look like that backlog. With a limit of half of them, they need two rounds.
 func TestSlowItemsBesideFastOnesLoseOneLoadAtMost(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		fast, slow := &source{took: time.Millisecond}, &source{took: 3 * time.Second}
-		cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), func(ctx context.Context, key string) (string, error) {
-			if strings.HasPrefix(key, "slow") {
-				return slow.load(ctx, key)
-			}
-			return fast.load(ctx, key)
-		})
+		cache := newNode(t, StartMemory(t), nearcache.Config[string]{Load: slowOrFast(slow, fast), MaxOrphanedLoads: 50})
 		reports := Numbered("slow", 100)
 		for _, round := range []string{"first", "second"} {
 			for _, report := range reports {
@@ -423,15 +436,16 @@ func TestSlowItemsBesideFastOnesLoseOneLoadAtMost(t *testing.T) {
 	})
 }
 
-// Items that take ever longer look like a queue, although the source is healthy.
+// Items that take ever longer look like a queue. With a limit of half of them, they need two rounds at most.
 func TestItemsOfGrowingDurationLoseOneLoadAtMost(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		var queries atomic.Int64
 		reports := Numbered("", 50)
-		cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), func(ctx context.Context, key string) (string, error) {
+		load := func(ctx context.Context, key string) (string, error) {
 			queries.Add(1)
 			return key, background.Pause(ctx, time.Duration(1+slices.Index(reports, key))*50*time.Millisecond)
-		})
+		}
+		cache := newNode(t, StartMemory(t), nearcache.Config[string]{Load: load, MaxOrphanedLoads: 25})
 		for range 2 {
 			for _, report := range reports {
 				_, _ = cache.Get(within(t, 10*time.Millisecond), report) // only a stored report arrives in time
