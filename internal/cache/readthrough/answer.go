@@ -44,6 +44,7 @@ func (r *read) answer(batch []keyRead, restarts int) (again bool) {
 		if s := &batch[i]; !r.settle(s) {
 			if r.retries(s) {
 				again = true
+				s.leftBatch = s.leftBatch || r.failedWithLargerBatch(s)
 			} else {
 				s.setAnswer(r.resultOf(&s.flight.Data.outcome))
 			}
@@ -79,9 +80,9 @@ func (r *read) maySteal(f *flight) bool {
 }
 
 // retries reports whether a key needs a new flight, because its flight has failed for a reason that concerns only
-// another reader. That reader had no loader, left while the load was queued, loaded in its own transaction, or passed
-// its cancellation to the loader. The read of a Compute also starts over if it has joined the flight of a batch. That
-// flight lacks the TTL, which a derived value needs.
+// another reader. That reader had no loader, left while the load was queued, loaded in its own transaction, passed its
+// cancellation to the loader, or asked for more keys. The read of a Compute also starts over if it has joined the flight
+// of a batch. That flight lacks the TTL, which a derived value needs.
 func (r *read) retries(s *keyRead) bool {
 	fs := &s.flight.Data
 	// RetryAfter has skipped the loader, because a last good value could answer. If the check for missed deletions has
@@ -96,7 +97,7 @@ func (r *read) retries(s *keyRead) bool {
 		wanted := !send.Expired(r.ctx) && !r.origin().Spoiled()
 		return wanted && (!s.leads || r.plan.priority != inflight.Background)
 	}
-	if r.failedForAnother(s) {
+	if r.failedForAnother(s) || r.failedWithLargerBatch(s) {
 		return true
 	}
 	if fs.outcome.foreign.Retries(r.waiting.restarts, r.plan.call != nil) {
@@ -105,6 +106,14 @@ func (r *read) retries(s *keyRead) bool {
 	lacksTTL := fs.outcome.withoutTTL && r.plan.inputs != nil
 	needsLoad := fs.outcome.expired || fs.outcome.err != nil && !fs.outcome.absent
 	return !s.leads && (lacksTTL || needsLoad && fs.loaderless && r.plan.loads())
+}
+
+// failedWithLargerBatch reports whether a key has failed with a loader call that had more keys than the reader has asked
+// for. Another key may have caused the failure, so the reader tries once more. Without a cache, it would have made that
+// query too.
+func (r *read) failedWithLargerBatch(s *keyRead) bool {
+	mayLoad := r.plan.mayLoadAlone() && r.plan.priority != inflight.Background
+	return mayLoad && s.flight.Data.outcome.failedKeys > r.plan.keys && !s.leftBatch && !send.Expired(r.ctx)
 }
 
 // maxLinks is how many links of a span the OpenTelemetry SDK keeps by default.

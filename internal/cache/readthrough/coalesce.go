@@ -77,9 +77,13 @@ type outcome struct {
 	foreign reqctx.Foreign      // whether the load failed because another request's context ended
 	stored  bool                // Redis accepted the loaded value
 
+	// failedKeys is the size of the loader call if that call failed as a whole, and otherwise 0.
+	failedKeys int
+
 	withoutTTL bool // the key's TTL is unknown, because a batch fetches TTLs after it has answered
 	expired    bool // the fetched value has passed its own expiry, so it answers only reads without a loader
 	doubtful   bool // err is a timeout, and may come from another request's deadline or from the loader
+	ofOneKey   bool // LoadMany has returned err for this key alone
 	backedOff  bool // the loader was not called, and err is its last failure: see FailSafe.RetryAfter
 	wrongType  bool // the Redis key holds another type than string; fail-safe must not hide that error
 }

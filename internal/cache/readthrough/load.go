@@ -75,6 +75,9 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 		} else {
 			a.owner, a.foreign = load.Owner(), load.Foreign(a.err)
 			a.doubtful = a.foreign.Is() && r.mayBeOwnTimeout(a.err, began)
+			if outcomes[i].err != nil && !outcomes[i].ofOneKey {
+				a.failedKeys = len(keys)
+			}
 		}
 		if a.foreign.IsUnknown() && errors.Is(a.err, context.Canceled) {
 			r.readerCounts.CancelledFromOutside()
@@ -217,7 +220,7 @@ func (r *read) callLoader(ctx context.Context, call *inflight.Call, keys []strin
 		case !failed:
 			err = cmp.Or(rest, respelled[key], errs.ErrNotFound)
 		}
-		return outcome{value: value, err: err}
+		return outcome{value: value, err: err, ofOneKey: failed}
 	})
 	r.Counts.LoadsUnasked.Add(uint64(unrequested))
 	return outcomes

@@ -46,6 +46,8 @@ type keyRead struct {
 	leads    bool
 	hedge    *flight // the flight of the key's hedged load, or nil
 	early    bool    // the answer did not come from flight, but from a hedged load, for example
+
+	leftBatch bool // the key has had its second try after a larger batch failed
 }
 
 func (s *keyRead) setAnswer(answer Result) { s.answer, s.answered = answer, true }
