@@ -36,14 +36,14 @@ type terms struct {
 	softTimeout     time.Duration      // 0 if none applies
 	fallsBack       bool               // fail-safe may answer
 	mayLoadAgain    bool               // the read has a loader, and could use a hedged load
-	noOwnDeadline   bool               // a reader waits that has no deadline, or only that of the loader it runs in
+	hasReader       bool               // a user or a loader waits for the read
 }
 
 // deadlineMargin is how long before the caller's deadline fail-safe answers. The margin is a tenth of the read's time
 // if that is less.
 const deadlineMargin = 20 * time.Millisecond
 
-// A read without a deadline of its own checks whether the node with the lease is dead: first after deadNodeWait, and
+// Until half its time is used, a read checks whether the node with the lease is dead: first after deadNodeWait, and
 // then after each deadNodeInterval. The first wait saves the database a hedged load if that node only stalls briefly.
 const (
 	deadNodeWait     = time.Second
@@ -61,7 +61,7 @@ func budgetOf(t terms) (b budget) {
 		}
 	}
 	b.hedge = b.half
-	if t.mayLoadAgain && t.noOwnDeadline {
+	if t.mayLoadAgain && t.hasReader {
 		b.hedge = earlier(b.half, t.began.Add(deadNodeWait))
 	}
 	if t.softTimeout > 0 {

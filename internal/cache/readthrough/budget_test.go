@@ -17,17 +17,17 @@ func TestBudget(t *testing.T) {
 		return began.Add(d)
 	}
 	for name, test := range map[string]struct {
-		timeout, soft                   time.Duration
-		fallsBack, loads, noOwnDeadline bool
-		check, fallBack, hedge          time.Duration
-		first                           time.Duration
+		timeout, soft               time.Duration
+		fallsBack, loads, hasReader bool
+		check, fallBack, hedge      time.Duration
+		first                       time.Duration
 	}{
 		"no reader":                     {loads: true},
 		"no reader, fail-safe":          {loads: true, fallsBack: true},
-		"no deadline":                   {loads: true, noOwnDeadline: true, hedge: 1000 * ms, first: 1000 * ms},
-		"no deadline, no loader":        {noOwnDeadline: true},
-		"nested in a long load":         {timeout: 9000 * ms, loads: true, noOwnDeadline: true, hedge: 1000 * ms, first: 1000 * ms},
-		"nested in a short load":        {timeout: 1000 * ms, loads: true, noOwnDeadline: true, hedge: 500 * ms, first: 500 * ms},
+		"no deadline":                   {loads: true, hasReader: true, hedge: 1000 * ms, first: 1000 * ms},
+		"no deadline, no loader":        {hasReader: true},
+		"a long deadline":               {timeout: 9000 * ms, loads: true, hasReader: true, hedge: 1000 * ms, first: 1000 * ms},
+		"a short deadline":              {timeout: 1000 * ms, loads: true, hasReader: true, hedge: 500 * ms, first: 500 * ms},
 		"no loader":                     {timeout: 1000 * ms},
 		"deadline":                      {timeout: 1000 * ms, loads: true, hedge: 500 * ms, first: 500 * ms},
 		"SoftTimeout without fail-safe": {soft: 100 * ms, loads: true},
@@ -48,7 +48,7 @@ func TestBudget(t *testing.T) {
 	} {
 		b := budgetOf(terms{
 			began: began, deadline: after(test.timeout), softTimeout: test.soft, fallsBack: test.fallsBack, mayLoadAgain: test.loads,
-			noOwnDeadline: test.noOwnDeadline,
+			hasReader: test.hasReader,
 		})
 		got := [...]localcache.Instant{b.check, b.fallBack, b.hedge, b.next()}
 		want := [...]localcache.Instant{after(test.check), after(test.fallBack), after(test.hedge), after(test.first)}

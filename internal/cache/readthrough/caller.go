@@ -17,8 +17,9 @@ type caller struct {
 	// Only the caller's goroutine writes these fields: see readers.go.
 	batch         []keyRead // nil once joinReaders has counted the caller as a reader of its keys
 	joined        []localcache.Key
-	answeredEarly bool // fail-safe has answered the caller while a flight was still running
-	reclaimed     bool // the caller has taken its transaction back from the read's loads: see connection.go
+	answeredEarly bool            // fail-safe has answered the caller while a flight was still running
+	reclaimed     bool            // the caller has taken its transaction back from the read's loads: see connection.go
+	hedgeRequest  *reqctx.Request // the request of hedged loads that must end with the call, or nil: see hedgeInCall
 
 	request *reqctx.Request // the caller's context values; borrow sets it before any goroutine starts
 	left    atomic.Bool     // the caller has returned, perhaps early with fail-safe's answers
@@ -57,6 +58,9 @@ func (r *read) leave() {
 	}
 	// Leave comes first: it may wait for a query in the caller's transaction, which a cancellation would break.
 	c.request.Leave()
+	if c.hedgeRequest != nil {
+		c.hedgeRequest.Leave()
+	}
 	c.end(background.Cause(r.ctx))
 	if r.hedgeRead != nil {
 		r.hedgeRead.caller.end(background.Cause(r.ctx))

@@ -68,12 +68,19 @@ func (r *read) answerAlone(open []*keyRead) {
 	}
 }
 
-// hedgeInCall is startHedge for a reader whose loads must not overlap, because they may share one connection. It runs
-// the hedged load inside the reader's call. If that load fails, the original flight may still answer.
+// hedgeInCall is startHedge for a reader whose loads must not overlap, as with RequestScoped. The reader's original
+// flights may no longer call its loader, so the hedged loads get a request of their own. Other readers share them.
 func (r *read) hedgeInCall(delayed []*keyRead) {
-	if r.borrow().Busy() {
-		return
+	r.reclaim()
+	if r.caller.hedgeRequest == nil {
+		r.caller.hedgeRequest = r.Contexts.Borrow(r.ctx)
 	}
+	r.startHedge(delayed, r.caller.hedgeRequest)
+}
+
+// hedgeAlone is hedgeInCall for a reader whose loader may turn out to use its transaction. That reader must wait for no
+// other load, so it makes its own query. If the query fails, the original flight may still answer.
+func (r *read) hedgeAlone(delayed []*keyRead) {
 	for i, own := range r.loadAlone(delayed, false) {
 		delayed[i].hedge = own.flight
 	}
@@ -90,11 +97,19 @@ func (r *read) failedForAnother(s *keyRead) bool {
 	return owner != nil && owner != r.borrow().Outermost() && !send.Expired(r.ctx)
 }
 
+// reclaim waits for the running loads of the read's own flights that must end with the call, and discards later ones.
+func (r *read) reclaim() {
+	r.borrow().Reclaim()
+	r.caller.reclaimed = true
+}
+
 // loadAlone loads some keys inside the caller's call, without Redis and without sharing. It returns a new keyRead for
 // each key. A hedged load that is already running may still answer first.
 func (r *read) loadAlone(open []*keyRead, fallsBack bool) []keyRead {
-	r.borrow().Reclaim()
-	r.caller.reclaimed = true
+	r.reclaim()
+	if r.caller.hedgeRequest != nil {
+		r.caller.hedgeRequest.Reclaim()
+	}
 	pl := r.plan
 	pl.hedged, pl.shared, pl.lease, pl.fillsL1, pl.remembers, pl.inputs = true, false, noLease, false, false, nil
 	pl.fallsBack = fallsBack

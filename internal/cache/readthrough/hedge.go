@@ -7,6 +7,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -14,14 +15,14 @@ import (
 // hedged loads, readers wait for the lease of a crashed node until its TTL ends. In TestOverload/loader-killed, 405 of
 // 760 reads then fail, instead of none.
 //
-// A reader starts hedged loads once it has used half its time: progress.shouldHedge says for which keys. A reader
-// without a deadline of its own starts them after deadNodeWait, but only if the node with the lease is dead.
+// A reader starts hedged loads once it has used half its time: progress.shouldHedge says for which keys. If the node with
+// the lease is dead, a reader starts them after deadNodeWait at the latest, with or without a deadline.
 //
 // A hedged load has its own flight and no lease. The original flight goes on, and the reader takes the first success.
 // Readers share a hedged load that began after they did.
 
 // errHedged is the reason that a hedged load has no lease.
-var errHedged = errors.New("a reader could not wait for Redis, for a silent node or for a larger batch")
+var errHedged = errors.New("a reader could not wait for Redis, for another node or for a larger batch")
 
 // hedgeDelay is how long a round trip to Redis may take before a waiting reader may start a hedged load.
 func (p *Pipeline) hedgeDelay() time.Duration { return p.Node.RemoteTimeout / 10 }
@@ -31,23 +32,27 @@ func (p *Pipeline) hedgeDelay() time.Duration { return p.Node.RemoteTimeout / 10
 func (r *read) considerHedge(now localcache.Instant) {
 	var delayed []*keyRead
 	pastHalf := r.plan.budget.pastHalf(now)
+	limits := hedgeLimits{keys: r.plan.keys, roundTrip: r.hedgeDelay(), usualLoad: r.readerCounts.Usual()}
 	for i := range r.waiting.batch {
 		s := &r.waiting.batch[i]
 		if r.settle(s) || r.flights.Done(s.flight) == nil {
 			continue
 		}
 		p := r.progressOf(s)
-		needsHelp := p.dead || pastHalf && p.shouldHedge(r.plan.keys, now, r.hedgeDelay())
+		needsHelp := p.dead || pastHalf && p.shouldHedge(now, limits)
 		if needsHelp && !r.takeUnstored(s, p) && s.hedge == nil {
 			delayed = append(delayed, s)
 		}
 	}
 	switch {
 	case len(delayed) == 0, r.borrow().UsesConnection():
-	case r.borrow().Serial():
-		r.hedgeInCall(delayed)
+	case !r.borrow().Serial():
+		r.startHedge(delayed, r.borrow())
+	case r.borrow().Busy(): // a load of this reader is running, and its loads must not overlap
+	case r.borrow().HoldsConnection():
+		r.hedgeAlone(delayed)
 	default:
-		r.startHedge(delayed)
+		r.hedgeInCall(delayed)
 	}
 }
 
@@ -80,12 +85,12 @@ func (r *read) takeUnstored(s *keyRead, p progress) bool {
 }
 
 // startHedge starts hedged loads. They run in a separate read, because all workers of this read may be waiting for
-// Redis.
-func (r *read) startHedge(delayed []*keyRead) {
+// Redis. The loaders get their context values from request, which must be the same for all calls.
+func (r *read) startHedge(delayed []*keyRead, request *reqctx.Request) {
 	if r.hedgeRead == nil {
 		r.hedgeRead = &read{Pipeline: r.Pipeline, plan: r.plan, span: r.span}
 		r.hedgeRead.plan.hedged = true
-		r.hedgeRead.caller.request = r.borrow()
+		r.hedgeRead.caller.request = request
 	}
 	flights := make([]*flight, len(delayed))
 	for i, s := range delayed {

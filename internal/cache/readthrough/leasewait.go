@@ -12,7 +12,7 @@ import (
 type leaseWait struct {
 	state        leaseWaitState
 	lease        []byte             // the last lease that the flight has waited for
-	since        localcache.Instant // when the flight began to wait for the first lease
+	since        localcache.Instant // when the flight began to wait for that lease
 	unresponsive bool               // the node that holds this lease had sent no keepalive at the last check
 	pushes       int                // how many invalidations have woken the flight during this lease
 }
@@ -54,7 +54,7 @@ func (w *leaseWait) begin(lease []byte, now localcache.Instant) {
 	case w.state == noLeaseMet:
 		*w = leaseWait{state: atFirstLease, lease: lease, since: now}
 	default:
-		*w = leaseWait{state: atSecondLease, lease: lease}
+		*w = leaseWait{state: atSecondLease, lease: lease, since: now}
 	}
 }
 

@@ -247,7 +247,7 @@ func (p *Pipeline) budgetOf(ctx context.Context, pl *plan) budget {
 	if deadline, ok := ctx.Deadline(); ok {
 		t.deadline = localcache.At(deadline)
 	}
-	t.noOwnDeadline = pl.priority != inflight.Background && (t.deadline == 0 || pl.call != nil)
+	t.hasReader = pl.priority != inflight.Background
 	if pl.shared { // an unshared load ends with its reader, so an answer at SoftTimeout would cancel it
 		t.softTimeout = p.SoftTimeout
 	}

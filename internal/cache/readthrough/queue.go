@@ -308,6 +308,7 @@ func (r *read) watchHolder(ctx context.Context, f *flight) localcache.Instant {
 		fs.status.set(p)
 		return 0
 	}
+	p.leaseSince = fs.leases.since
 	holder := l2.HolderOf(r.Keys.Full(fs.key), fs.reply.Data)
 	publish := func() {
 		p.keys, p.unresponsive = holder.Keys, fs.leases.unresponsive
