@@ -17,12 +17,17 @@ import (
 const (
 	// silentAfter is how long a keepalive counts.
 	silentAfter = 500 * ms
-	// minBacklog is how many loads must lose their readers before a source has fallen behind.
-	minBacklog = 4
+	// maxOrphans is the default of Config.MaxOrphanedLoads.
+	maxOrphans = 2
+	// farOverdue is how many of its node's usual load times a reader waits for another node's lease.
+	farOverdue = 10
 )
 
 // slowRoundTrip is how long a round trip takes before it allows a hedged load.
 func (s *settings) slowRoundTrip() time.Duration { return s.options.RemoteTimeout / 10 }
+
+// orphanLimit is how many overdue loads of a cache may run without a reader.
+func (s *settings) orphanLimit() int { return cmp.Or(s.config.MaxOrphanedLoads, maxOrphans) }
 
 // halfTime returns when a read has used half its time, or never.
 func (c *call) halfTime() time.Duration {
@@ -37,7 +42,29 @@ func checkNotRepeated(h *history) string { return describe(h.needlessLoads(), tr
 
 // mayBeExtra reports whether a load may run beside another one while all nodes are alive. Redis does not store it.
 func (h *history) mayBeExtra(l *load, i item) bool {
-	return h.mayPassBatch(l, i) || h.mayLoadForTransaction(l, i)
+	return h.mayPassBatch(l, i) || h.mayPassOverdueLease(l, i) || h.mayLoadForTransaction(l, i)
+}
+
+// mayPassOverdueLease reports whether the caller of a load had used half its time behind another node's load, which had
+// taken far longer than an earlier load on the caller's node.
+func (h *history) mayPassOverdueLease(l *load, i item) bool {
+	c := l.caller
+	if c == nil || l.began.at < c.halfTime() {
+		return false
+	}
+	return slices.ContainsFunc(h.items[i].loads, func(holder *load) bool {
+		waited := min(l.began.at, holder.ended.at) - holder.began.at + h.margin()
+		metLease := holder.node != l.node && holder.overlaps(c.halfTime()-h.margin(), l.began.at+h.margin())
+		return metLease && h.hadLoadWithin(l, waited/farOverdue, l.began.at)
+	})
+}
+
+// hadLoadWithin reports whether a load of the same cache and node as l had succeeded by some time, and taken at most so long.
+func (h *history) hadLoadWithin(l *load, took, by time.Duration) bool {
+	return slices.ContainsFunc(h.loads, func(other *load) bool {
+		succeededBefore := other.outcome != failed && other.ended.at <= by
+		return other.node == l.node && other.cache == l.cache && succeededBefore && other.took() <= took
+	})
 }
 
 // mayPassBatch reports whether the caller of a load had used half its time behind a batch larger than its request.
@@ -291,7 +318,7 @@ func checkCancellations(h *history) string {
 			return fmt.Sprintf("load %d was cancelled at %v, while %v waited", n+1, l.ended.at, r.call)
 		}
 		if h.wouldBeKept(l) && !h.mayBeShed(l) {
-			return fmt.Sprintf("load %d was cancelled at %v, without a backlog", n+1, l.ended.at)
+			return fmt.Sprintf("load %d was cancelled at %v, within the limit of orphans", n+1, l.ended.at)
 		}
 	}
 	return ""
@@ -334,53 +361,53 @@ func (h *history) wouldBeKept(l *load) bool {
 	return false
 }
 
-// mayBeShed reports whether a load was overdue on a source that had fallen behind.
+// mayBeShed reports whether a load was overdue, and enough older loads without a reader ran beside it.
 func (h *history) mayBeShed(l *load) bool {
-	earlier := lists.Filter(h.loads, func(other *load) bool {
-		return other.node == l.node && other.cache == l.cache && other.began.at <= l.ended.at
+	olderOrphans := lists.Filter(h.loads, func(other *load) bool {
+		runsBeside := other != l && other.began.at <= l.began.at && other.ended.at >= l.ended.at
+		outlivedCaller := other.caller == nil || other.caller.ended.at <= l.ended.at
+		return other.node == l.node && other.cache == l.cache && runsBeside && outlivedCaller
 	})
-	outlivedCaller := func(other *load) bool {
-		return other.caller != nil && other.caller.ended.at <= min(other.ended.at, l.ended.at)
+	limit := h.orphanLimit()
+	if slots := h.config.MaxConcurrentLoads; slots > 0 {
+		limit = min(limit, slots-1)
 	}
-	showsUsualTime := func(other *load) bool {
-		return other.outcome != failed && other.ended.at <= l.ended.at && 2*other.took() < l.took()
-	}
-	return len(lists.Filter(earlier, outlivedCaller)) >= minBacklog && slices.ContainsFunc(earlier, showsUsualTime)
+	return len(olderOrphans) >= limit && h.hadLoadWithin(l, l.took()/2, l.ended.at)
 }
 
-// checkShedding looks for a load that began beside a backlog of overdue loads without readers, and replaced none.
+// checkShedding looks for a load that began while too many overdue loads ran without a reader.
 func checkShedding(h *history) string {
 	for n, l := range h.loads {
-		if h.meetsBacklog(l) {
-			return fmt.Sprintf("load %d began at %v beside a backlog, and no load was cancelled", n+1, l.began.at)
+		if orphans := h.overdueOrphansAt(l); orphans > h.orphanLimit() {
+			return fmt.Sprintf("load %d began at %v beside %d overdue loads without a reader", n+1, l.began.at, orphans)
 		}
 	}
 	return ""
 }
 
-// meetsBacklog reports whether a read's load has certainly met its cache's first backlog, and left it as it was.
-func (h *history) meetsBacklog(l *load) bool {
+// overdueOrphansAt counts the loads that certainly were overdue and had no reader when a read's load began. It returns 0
+// after a cache's first cancellation, which may have turned the limit off.
+func (h *history) overdueOrphansAt(l *load) int {
 	if !h.isForeground(l) || !h.calm(0, l.began.at) {
-		return false
+		return 0
 	}
-	var usual, lastEnd time.Duration // at most
+	var usual time.Duration // at most
 	var running []*load
 	for _, other := range h.loads {
 		switch {
 		case other.node != l.node || other.cache != l.cache || !other.began.before(l.began):
 		case !h.isForeground(other), other.cancelled && other.ended.at <= l.began.at:
-			return false
+			return 0
 		case other.ended.at > l.began.at:
 			running = append(running, other)
 		case other.outcome == succeeded:
-			usual, lastEnd = max(usual, other.took(), time.Nanosecond), max(lastEnd, other.ended.at)
+			usual = max(usual, other.took(), time.Nanosecond)
 		}
 	}
-	counts := func(other *load) bool {
-		overdue := l.wanted()-other.began.at > 2*usual
-		return overdue && other.began.at > lastEnd && h.isOrphan(other, l.wanted(), l.began.at)
-	}
-	return usual > 0 && len(running) >= minBacklog && len(lists.Filter(running, counts)) == len(running)
+	return len(lists.Filter(running, func(other *load) bool {
+		overdue := usual > 0 && l.wanted()-other.began.at > 2*usual
+		return overdue && h.isOrphan(other, l.wanted(), l.began.at)
+	}))
 }
 
 // isForeground reports whether a user's read has started a load and waited for it, and the load may outlive that read.

@@ -14,6 +14,14 @@ func behindSlowLoad(first step, deadline time.Duration) scenario {
 	}}
 }
 
+// behindOverdueLoad is behindSlowLoad for a reader whose node has a usual load time.
+func behindOverdueLoad(deadline time.Duration) scenario {
+	s := behindSlowLoad(step{do: getItem}, deadline)
+	s.steps[0].after = 100 * ms
+	s.steps = append([]step{{do: get, node: 1, key: 20}}, s.steps...)
+	return s
+}
+
 // behindSilentNode has a hedged load fail, while the first one runs on a node that has lost Redis.
 var behindSilentNode = scenario{[]string{"LoadTimeout 2s"}, []step{
 	{do: crawlSource, lasts: 5 * ms},

@@ -95,7 +95,7 @@ var mutants = map[string]mutant{
 	"an extra attempt only adds a chance": {behindSilentNode, failEarly(1, 700*ms)},
 	"a loaded value is not withheld":      {stalledAt(20 * ms), timeOut(0)},
 	"only harmful loads are cancelled":    {scenario{steps: []step{{do: get, deadline: 20 * ms}}}, cancelLoad(0)},
-	"a backlog is shed":                   {backlogOf(minBacklog), spareLoads},
+	"a backlog is shed":                   {backlogOf(maxOrphans + 1), spareLoads},
 	"nobody gets another reader's cancellation": {
 		scenario{steps: []step{{do: get, deadline: 20 * ms, dataloader: true}, {do: get}}},
 		func(_ *history, reads []*read) { reads[1].found, reads[1].err = false, errRequestEnded },
@@ -334,6 +334,12 @@ var nearMisses = []struct {
 	{"a load of the reader's own node", "a live node's load is not repeated", cacheReader, mutant{
 		behindSlowLoad(step{do: getItem, node: 1}, 400*ms), loadBeside(1, 400*ms),
 	}},
+	{"a far overdue lease, before half of the time", "a live node's load is not repeated", cacheReader, mutant{
+		behindOverdueLoad(1900 * ms), loadBeside(1, 800*ms),
+	}},
+	{"a lease that is not far overdue", "a live node's load is not repeated", cacheReader, mutant{
+		behindOverdueLoad(200 * ms), loadBeside(1, 100*ms),
+	}},
 	{"a batch as large as the request", "a live node's load is not repeated", cacheReader, mutant{
 		behindSlowLoad(step{do: getMany, keys: hotKeys}, 1200*ms),
 		func(h *history, reads []*read) { reads[1].keys = hotKeys },
@@ -461,11 +467,14 @@ var nearMisses = []struct {
 			h.loads, h.items[item{key: absentKey}].loads = nil, nil
 		},
 	}},
-	{"three loads without a reader", "only harmful loads are cancelled", cacheReader, mutant{
-		backlogOf(minBacklog - 1), cancelLoad(1),
+	{"two loads without a reader", "only harmful loads are cancelled", cacheReader, mutant{
+		backlogOf(maxOrphans), cancelLoad(maxOrphans),
+	}},
+	{"the oldest load of a backlog", "only harmful loads are cancelled", cacheReader, mutant{
+		backlogOf(maxOrphans + 1), cancelLoad(1),
 	}},
 	{"a load with a reader, in a backlog", "only harmful loads are cancelled", cacheReader, mutant{
-		backlogOf(minBacklog), cancelLoad(1 + minBacklog),
+		backlogOf(maxOrphans + 1), cancelLoad(maxOrphans + 2),
 	}},
 	{"a background load for a known transaction", "only harmful loads are cancelled", cacheReader, mutant{
 		inTransactionAfter(step{do: get, key: 2}),

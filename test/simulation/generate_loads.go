@@ -60,9 +60,9 @@ func (r race) crowd() []step {
 	return []step{source, r.aim(first, r.node), r.aim(others, everyNode)}
 }
 
-// backlog generates slow loads that lose their reader, and then further loads, which may replace them.
+// backlog generates slow loads that lose their reader, and then further loads.
 func (r race) backlog() []step {
-	batch := step{do: getMany, keys: draw(r.t, minBacklog, minBacklog-1, 12), deadline: 100 * ms}
+	batch := step{do: getMany, keys: draw(r.t, maxOrphans+1, maxOrphans, 12), deadline: 100 * ms}
 	next := r.coldRead(r.node, 1)
 	next.after = draw(r.t, 300*ms, 150*ms)
 	return []step{

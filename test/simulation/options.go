@@ -205,6 +205,7 @@ var dimensions = []dimension{
 	toggle("Shadow", 8, func(s *settings) { s.config.Shadow.SampleRate = 1 }),
 	toggle("MaxValueBytes", 6, func(s *settings) { s.config.MaxValueBytes = len(padding) }),
 	toggle("MaxConcurrentLoads", 4, func(s *settings) { s.config.MaxConcurrentLoads = 1 }),
+	toggle("MaxOrphanedLoads", 6, func(s *settings) { s.config.MaxOrphanedLoads = 1 }),
 	{
 		{"refreshes with values", 5, func(*settings) {}},
 		{"DetachedRefresh", 2, func(s *settings) { s.config.DetachedRefresh = true }},

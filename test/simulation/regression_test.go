@@ -20,9 +20,11 @@ var staleSideOfADiamond = scenario{options: []string{"ServeStale", "derived"}, s
 
 // In queuedBehindAnOrphan, a reader in a transaction makes its own query, because its key waits in a queue.
 // A second reader waits for the key when the batch leaves. Without it, the scheduler decides whether the key stays queued.
+// The first load is slow, so that the orphan is not overdue and keeps its slot.
 var queuedBehindAnOrphan = scenario{options: []string{"NegativeTTL", "MaxConcurrentLoads", "transaction"}, steps: []step{
+	{do: slowSource, lasts: 15 * ms},
 	{do: getItem, key: 12},
-	{after: 300 * ms, do: crawlSource, lasts: 15 * ms},
+	{after: 400 * ms, do: crawlSource, lasts: 15 * ms},
 	{do: getMany, keys: 4, deadline: 100 * ms},
 	{after: 20 * ms, do: getItem, key: 1, deadline: 100 * ms},
 	{after: 290 * ms, do: getItem, key: 1, inTransaction: true},
