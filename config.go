@@ -43,7 +43,7 @@ type Config[V any] struct {
 	// ErrNotFound or an error that wraps it. Default nil: a key that Redis lacks is ErrNotFound.
 	//
 	// Load runs on its own goroutine. Readers share one load of a key in a process and, while Redis is available, in
-	// the fleet. A load is not repeated for being slow, but a hedged load may run beside it. See
+	// the fleet. If a load is delayed, a hedged load may run beside it. See
 	// https://github.com/go-nearcache/nearcache/blob/main/docs/loaders.md#the-contract
 	//
 	// Load must obey its context, which ends after LoadTimeout and with the client. After all readers have left, the
@@ -67,7 +67,8 @@ type Config[V any] struct {
 	// one key if Load is nil.
 	//
 	// To fail single keys, return a [KeyError] for each, joined with errors.Join. Any other error, including one that
-	// wraps KeyErrors, applies to all other keys without a value.
+	// wraps KeyErrors, applies to all other keys without a value. A waiting reader that has asked for fewer keys than
+	// the failed call then tries once more.
 	//
 	// If a call with several keys joins ErrNotFound with a failure, those keys fail and are not cached as not found.
 	// With one key, as in Load, the same error means that the item does not exist. So if the database has failed,
