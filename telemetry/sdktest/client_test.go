@@ -833,6 +833,38 @@ func TestQueuedAndStuckLoads(t *testing.T) {
 	}
 }
 
+// Three loads hang after their readers have left, which is one more than the limit.
+func TestShedLoads(t *testing.T) {
+	t.Parallel()
+	started := make(chan struct{})
+	hanging, release := context.WithCancel(t.Context())
+	defer release()
+	n := newFleet(t).node("shedding", func(_ *nearcache.Options, c *nearcache.Config[string]) {
+		c.LoadTimeout = patience
+		c.Load = func(ctx context.Context, key string) (string, error) {
+			if key != "usual" {
+				started <- struct{}{}
+				select {
+				case <-ctx.Done():
+				case <-hanging.Done():
+				}
+			}
+			return "v", nil
+		}
+	})
+	_, err := n.users.Get(t.Context(), "usual")
+	check(t, err)
+	for _, key := range []string{"1", "2", "3"} {
+		ctx, leave := context.WithCancel(t.Context())
+		var reader sync.WaitGroup
+		reader.Go(func() { _, _ = n.users.Get(ctx, key) })
+		<-started
+		leave()
+		reader.Wait()
+	}
+	eventually(t, "a shed load", func() bool { return n.value("nearcache.load.shed") == 1 })
+}
+
 // TestEveryDocumentedMetricIsRecorded holds the list in the package's documentation against what is recorded by the tests here, and against what
 // the guide explains.
 func TestEveryDocumentedMetricIsRecorded(t *testing.T) {

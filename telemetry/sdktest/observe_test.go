@@ -161,7 +161,7 @@ func TestZeroesAreReportedFromTheStart(t *testing.T) {
 		}
 		zeroes++
 	}
-	if want := 15 + 1 + 1 + 3 + 6 + 3 + 2 + 6 + 2 + 3 + 3 + 3; zeroes != want {
+	if want := 15 + 1 + 1 + 3 + 6 + 3 + 2 + 6 + 2 + 3 + 3 + 4; zeroes != want {
 		t.Errorf("%d series of a client that did nothing, want %d", zeroes, want)
 	}
 }
