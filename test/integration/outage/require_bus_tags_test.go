@@ -22,7 +22,9 @@ func TestRequireBusAnnouncesTaggedWritesWhileRedisIsDown(t *testing.T) {
 		"SetMany": func(ctx context.Context, _ fleetNode, c tagged) error {
 			return c.SetMany(ctx, map[string]string{"a/k": "new", "b/k": "new"})
 		},
-		"Client.Invalidate": func(ctx context.Context, n fleetNode, _ tagged) error { return n.Invalidate(ctx, Prefix+"a/k") },
+		"Client.Invalidate": func(ctx context.Context, n fleetNode, _ tagged) error {
+			return n.Invalidate(ctx, Prefix+"a/k")
+		},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			server := StartMemory(t)

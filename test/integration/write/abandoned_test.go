@@ -54,8 +54,10 @@ var lateWrites = map[string]func(context.Context, slowNode) error{
 }
 
 var laterDeletions = map[string]func(context.Context, slowNode) error{
-	"Delete":            func(ctx context.Context, n slowNode) error { return n.cache.Delete(ctx, "k") },
-	"DeleteMany":        func(ctx context.Context, n slowNode) error { return n.cache.DeleteMany(ctx, []string{"free", "k"}) },
+	"Delete": func(ctx context.Context, n slowNode) error { return n.cache.Delete(ctx, "k") },
+	"DeleteMany": func(ctx context.Context, n slowNode) error {
+		return n.cache.DeleteMany(ctx, []string{"free", "k"})
+	},
 	"Client.Invalidate": func(ctx context.Context, n slowNode) error { return n.client.Invalidate(ctx, Prefix+"k") },
 	"Forget":            func(ctx context.Context, n slowNode) error { return n.client.Forget(ctx, Prefix+"k") },
 	"InvalidatePrefix":  func(ctx context.Context, n slowNode) error { return n.client.InvalidatePrefix(ctx, Prefix) },
@@ -119,7 +121,8 @@ func TestWriteWaitsForAnAbandonedWrite(t *testing.T) {
 			return err
 		},
 	}
-	for name, load := range map[string]func(context.Context, string) (string, error){"no loader": nil, "Load": Always("loaded")} {
+	loaders := map[string]func(context.Context, string) (string, error){"no loader": nil, "Load": Always("loaded")}
+	for name, load := range loaders {
 		t.Run(name, func(t *testing.T) {
 			eachPair(t, writes, func(t *testing.T, first, second func(context.Context, slowNode) error) {
 				n := newSlowNode(t, 20*time.Millisecond, load)
@@ -216,6 +219,27 @@ func TestAbandonedUpdateDoesNotUndoTheNextWrite(t *testing.T) {
 		Check(t, n.cache.Set(t.Context(), "k", "old"))
 		time.Sleep(time.Second)
 		wantStored(t, n.server, "old")
+	})
+}
+
+func TestAbandonedTouchDoesNotShortenTheNextWrite(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		cache := StringCache(t, Open(t, watchedOptions(server, func(data []byte) {
+			if bytes.Contains(data, []byte("EVALSHA")) {
+				time.Sleep(20 * time.Millisecond)
+			}
+		})), nil)
+		Check(t, cache.Set(t.Context(), "k", "old"))
+		Check(t, cache.Touch(t.Context(), "k")) // Redis knows the script now
+		_ = leaveAfter(t, 5*time.Millisecond, func(ctx context.Context) error {
+			return cache.Touch(ctx, "k", nearcache.TTL(time.Second))
+		})
+		Check(t, cache.Set(t.Context(), "k", lateValue, nearcache.TTL(time.Hour))) // on another connection
+		time.Sleep(time.Minute)
+		if _, ok := Stored(t, server, Prefix+"k"); !ok {
+			t.Error("the new value has expired")
+		}
 	})
 }
 

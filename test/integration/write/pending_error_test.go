@@ -99,7 +99,8 @@ func TestPendingAnnouncementDoesNotHideASkippedStore(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"Set", "SetMany"} {
 		RunVirtual(t, name, func(t *testing.T) {
-			bus, err := broadcast.New(broadcast.Options{Transport: broadcast.NewNetwork(broadcast.NetworkOptions{}).Transport()})
+			network := broadcast.NewNetwork(broadcast.NetworkOptions{})
+			bus, err := broadcast.New(broadcast.Options{Transport: network.Transport()})
 			Check(t, err)
 			t.Cleanup(func() { Check(t, bus.Close(context.Background())) })
 			server := StartMemory(t)
@@ -110,7 +111,9 @@ func TestPendingAnnouncementDoesNotHideASkippedStore(t *testing.T) {
 				return nil
 			})
 			Check(t, server.Pause())
-			err = leaveAfter(t, 100*time.Millisecond, func(ctx context.Context) error { return sourceWrites[name](ctx, cache) })
+			err = leaveAfter(t, 100*time.Millisecond, func(ctx context.Context) error {
+				return sourceWrites[name](ctx, cache)
+			})
 			if errors.Is(err, nearcache.ErrPending) {
 				t.Errorf("the error matches ErrPending: %v", err)
 			}
