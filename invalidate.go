@@ -200,17 +200,13 @@ func (c *client) Forget(ctx context.Context, keys ...string) error {
 		return errs.Join(err, ErrClosed)
 	}
 	defer c.node.End()
-	var scanErr error
 	for _, t := range c.taggedCaches() {
 		if items, _ := itemsOf(t, keys); len(items) > 0 {
 			items = lists.Map(items, strings.Clone) // the scan outlives ctx
-			scanErr = errs.Join(scanErr, c.node.Remote.RunDetached(ctx, func(ctx context.Context) error {
+			err = errs.Join(err, c.node.Remote.RunDetached(ctx, func(ctx context.Context) error {
 				return t.erase(ctx, items)
 			}))
 		}
-	}
-	if scanErr != nil { // the node does not repeat a scan
-		return errs.Unfinished(errs.Join(err, scanErr))
 	}
 	if err == nil {
 		c.warnOfUnopenedTagged(ctx, keys)

@@ -88,7 +88,7 @@ func (c *cache) setMany(ctx context.Context, items map[string]erased.Value, opti
 			failures[i] = c.set(ctx, keys[i], values[i], options)
 		})
 		if slices.ContainsFunc(failures, isFinalFailure) {
-			failures = errs.AllUnfinished(failures)
+			failures = errs.Unfinished(failures)
 		}
 		return eachKeyError(keys, failures)
 	}

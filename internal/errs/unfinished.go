@@ -5,21 +5,15 @@ import (
 	"slices"
 )
 
-// Unfinished returns the error of a call that has failed in a step that the node does not repeat, such as Config.Remove.
-// The result does not match ErrPending, which tells the caller that the node finishes the call.
-func Unfinished(err error) error {
-	if !errors.Is(err, ErrPending) {
-		return err
-	}
-	return &unfinished{err}
-}
-
-// AllUnfinished is Unfinished for the per-key errors of one call. It covers the keys that are only pending too, because
-// errors.Is would find ErrPending in any one of the joined errors.
-func AllUnfinished(failures []error) []error {
+// Unfinished takes the per-key errors of a call that has failed in a step that the node does not repeat, such as
+// Config.Remove. It returns errors of which none matches ErrPending, which tells the caller that the node finishes the
+// call. That includes the keys that are only pending, because errors.Is would find ErrPending in any joined error.
+func Unfinished(failures []error) []error {
 	failures = slices.Clone(failures)
 	for i, err := range failures {
-		failures[i] = Unfinished(err)
+		if errors.Is(err, ErrPending) {
+			failures[i] = &unfinished{err}
+		}
 	}
 	return failures
 }

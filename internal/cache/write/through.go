@@ -39,7 +39,7 @@ func (w *Writer) pendingOnlyIf(stored bool, failures Failures) Failures {
 	if w.Store == nil || stored {
 		return failures
 	}
-	return errs.AllUnfinished(failures)
+	return errs.Unfinished(failures)
 }
 
 // storeUnder calls Store, and then replaces the marker with the value if the key still holds the marker.
@@ -101,7 +101,7 @@ func (w *Writer) removeThrough(ctx context.Context, keys []string) Failures {
 		failures[started[n]] = errs.Join(failures[started[n]], err)
 	}
 	if !allRemoved {
-		return errs.AllUnfinished(failures)
+		return errs.Unfinished(failures)
 	}
 	return failures
 }

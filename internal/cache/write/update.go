@@ -74,7 +74,7 @@ func (w *Writer) tryUpdate(
 		lock = w.Leases.NewLock(w.Keys.Full(key), w.LeaseTTL+w.RemoteTimeout)
 		defer lock.Release(lasting)
 		if failures, err = w.lockFleet(ctx, key, lock); failures != nil || err != nil {
-			return value, false, errs.AllUnfinished(failures), err
+			return value, false, errs.Unfinished(failures), err
 		}
 	}
 	current, exists, old, err := w.Read(ctx, key)

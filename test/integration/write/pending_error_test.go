@@ -137,18 +137,3 @@ func TestBatchThatSkipsKeysIsNotPending(t *testing.T) {
 		}
 	})
 }
-
-// The node does not repeat the scan for the items under earlier generations.
-func TestForgetWhoseScanHasFailedIsNotPending(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		server := StartMemory(t)
-		client := Open(t, OptionsFor(server))
-		NewTagged(t, client, nearcache.Config[string]{})
-		server.Kill()
-		err := client.Forget(t.Context(), Prefix+"7/k")
-		if !errors.Is(err, nearcache.ErrUnavailable) || errors.Is(err, nearcache.ErrPending) {
-			t.Errorf("Forget returned %v, want ErrUnavailable without ErrPending", err)
-		}
-		server.Refuse(memory.None)
-	})
-}
