@@ -60,6 +60,7 @@ func (u *Undelivered) run(ctx context.Context, wake <-chan struct{}, ended chan<
 	for backoff := (background.Backoff{Min: firstPause}); ; {
 		last := u.IsClosing() // once Close has begun, this pass sees everything that will be queued
 		attempts = append(attempts, u.takeAttempts()...)
+		mayAwaitWrite := u.abandoned.running.Load() > 0 // a deletion that follows such a write has not stalled
 		progress, blocked, err := u.send(forAttempts(ctx, attempts))
 		u.logLoss()
 		if err != nil && ctx.Err() == nil && !u.warned && u.log.Allow(time.Second) {
@@ -72,7 +73,7 @@ func (u *Undelivered) run(ctx context.Context, wake <-chan struct{}, ended chan<
 		if u.removeMarkers(ctx) || progress {
 			backoff.Reset()
 		}
-		if err != nil || !progress {
+		if err != nil || !progress && !mayAwaitWrite {
 			for _, stalled := range attempts {
 				close(stalled)
 			}
