@@ -98,6 +98,10 @@ func checkCoalesced(h *history) string {
 			continue
 		}
 		earlier := shared[i-1]
+		// A request-scoped load can hold a Compute past its Timeout. The cache abandons that Compute 100 ms later.
+		if h.config.RequestScoped && m.began.at >= earlier.began.at+2*h.config.LoadTimeout+100*ms {
+			continue
+		}
 		if m.began.before(earlier.ended) && !h.mayOvertake(m, earlier) && !h.wasOvertaken(earlier, m.began) {
 			return fmt.Sprintf("node %d computed %+v %v and %v", m.node, m.key, earlier.span, m.span)
 		}

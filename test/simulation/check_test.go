@@ -305,6 +305,12 @@ var nearMisses = []struct {
 			h.items[item{}].loads = append(h.items[item{}].loads, &second)
 		},
 	}},
+	{"RequestScoped, before the computation is abandoned", "one computation per key", derivedReader, mutant{
+		scenario{options: []string{"RequestScoped", "derived"}, steps: []step{
+			{do: get, key: absentKey, level: 1, repeat: 1, every: 500 * ms},
+		}},
+		func(h *history, _ []*read) { h.computations[0].ended = never },
+	}},
 	{"an outermost read overtakes", "one computation per key", derivedReader, mutant{
 		scenario{options: []string{"derived"}, steps: []step{{do: get, key: absentKey, level: 2, repeat: 1, every: 500 * ms}}},
 		func(h *history, _ []*read) { h.computations[0].ended = never },

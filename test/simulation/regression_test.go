@@ -620,6 +620,15 @@ var regressions = map[string]scenario{
 			{do: getItem, level: 1},
 		},
 	},
+	"a stuck request-scoped load holds an abandoned computation": {
+		options: []string{"RequireBus", "FailSafe", "RequestScoped", "derived"},
+		steps: []step{
+			{do: getItem, level: 1},
+			{do: delayPushes, lasts: 1500 * ms},
+			{do: stickLoader, lasts: 1500 * ms},
+			{do: getItem, level: 1},
+		},
+	},
 	"an absence without markers is no lasting input": {
 		options: []string{"RemoteTimeout 200ms", "NegativeTTL", "NoMarkers", "derived"},
 		steps: []step{
