@@ -67,7 +67,7 @@ func (s *Scope) Close(ctx context.Context, release func(), prefixes ...string) e
 	defer cancel()
 	var attempts []l2.Attempt
 	for _, prefix := range prefixes {
-		attempts = append(attempts, s.node.Remote.Undelivered.Attempt(prefix))
+		attempts = append(attempts, s.node.Remote.Undelivered.AttemptAll(prefix))
 	}
 	err := s.work.Close(ctx, s.node.RemoteTimeout)
 	for _, attempt := range attempts {

@@ -35,6 +35,16 @@ func (u *Undelivered) Attempt(prefix string) Attempt {
 	return Attempt{stalled: stalled, loopEnded: u.ended}
 }
 
+// AttemptAll is Attempt, and also covers a prefix that its caller is still deleting without the redelivery loop.
+func (u *Undelivered) AttemptAll(prefix string) Attempt {
+	u.mu.Lock()
+	if u.ended == nil && !u.IsClosing() && u.pendsUnder(prefix) {
+		u.start()
+	}
+	u.mu.Unlock()
+	return u.Attempt(prefix)
+}
+
 // pendsUnder reports whether an invalidation of some key under the prefix is pending. The caller holds the lock.
 func (u *Undelivered) pendsUnder(prefix string) bool {
 	for key := range u.keys {

@@ -29,10 +29,13 @@ func startWorker(t *testing.T, server *Memory, network *broadcast.Network, sourc
 		options.Bus, options.Tracking = bus, nearcache.RequireBus
 	}
 	client := Open(t, options)
+	config := nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "t:", Load: source.Load}
+	tagged, err := nearcache.NewTagged(client, config, Tenants) // the harness would replace the prefix
+	Check(t, err)
 	return worker{
 		client: client,
 		plain:  NewCache(t, client, nearcache.Config[string]{Name: "plain", Prefix: Prefix + "p:", Load: source.Load}),
-		tagged: NewTagged(t, client, nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "t:", Load: source.Load}),
+		tagged: tagged,
 	}
 }
 
