@@ -169,6 +169,7 @@ func open(client *nearcache.Client, config erasedConfig) (cacheCore, error) {
 
 func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 	config.Timeout = cmp.Or(config.Timeout, nearcache.DefaultLoadTimeout)
+	config.MaxOrphanedLoads = cmp.Or(config.MaxOrphanedLoads, inflight.DefaultMaxOrphans)
 	if err := config.validate(); err != nil {
 		return err
 	}
@@ -186,8 +187,6 @@ func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 		queues: make(map[anyKey]*queue),
 	}
 	c.scope, c.view = n.NewScope(config.Name), config.newView(n.Local, config.Name)
-	c.demand.MaxOrphans, c.demand.Slots = cmp.Or(config.MaxOrphanedLoads, inflight.DefaultMaxOrphans), &c.limiter
-	c.demand.OnSlowItem = readthrough.SlowItemAdvice(n, config.Name)
 	c.base = c.view.Key("")
 	c.switches.Init(n)
 	c.watch = readonly.NewWatch[localcache.Key](config.Name, n.OnModified)

@@ -243,8 +243,13 @@ func (c *cache) call(
 	ctx, cancel := load.WithTimeout(run.attach(ctx), c.config.Timeout)
 	defer cancel()
 	if run.own == 0 {
-		end := c.demand.Begin([]localcache.Key{run.key.hash}, localcache.Never, load.Cancel)
-		defer func() { end(errs.Failure(err) == nil) }()
+		keys := []localcache.Key{run.key.hash}
+		end := c.demand.Begin(keys, localcache.Never, c.config.MaxOrphanedLoads, &c.limiter, load.Cancel)
+		defer func() {
+			if advise := end(errs.Failure(err) == nil); advise {
+				readthrough.AdviseHigherLimit(c.node, c.config.Name)
+			}
+		}()
 	}
 	if !load.Start() {
 		return value, nil, errDiscarded

@@ -9,28 +9,17 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// DefaultMaxOrphans is the default of Config.MaxOrphanedLoads. It leaves half of the smallest usual pool free.
-const DefaultMaxOrphans = minPool / 2
-
 // ReaderCounts counts the readers that wait for each key of a cache. A loader call whose readers have all left is an
 // orphan. An orphan normally goes on, because later readers can use its result. ReaderCounts cancels it in two cases:
 //
 //   - The result could not be cached.
-//   - More than MaxOrphans orphans are overdue: see shedder.
+//   - Too many orphans are overdue: see shedder.
 //
-// Set the exported fields before use.
+// The zero value is ready.
 type ReaderCounts struct {
-	MaxOrphans int
-	Slots      *Limiter // the cache's limit of concurrent loads, of which overdue orphans leave one slot free
-
-	// OnSlowItem is called when an overdue orphan succeeds, and others were cancelled while it ran. Those may have been
-	// slow too, and not stuck.
-	OnSlowItem func()
-
 	mu      sync.Mutex
 	byKey   map[localcache.Key]*keyCounts
-	shedder shedder
-	timer   *time.Timer // calls EnforceLimit when the next orphan beyond the limit is overdue; may be nil
+	shedder *shedder // nil before the first loader call
 }
 
 // A keyCounts has the readers and the loader calls of one key.
@@ -44,17 +33,16 @@ func (counts *keyCounts) wanted() bool { return counts != nil && counts.waiting+
 
 // A runningCall is a loader call between Begin and its end.
 type runningCall struct {
-	keys       []localcache.Key
-	cancel     func()
-	began      localcache.Instant
-	keptUntil  localcache.Instant
-	serial     uint64      // orders the calls by their start
-	shedBefore uint64      // shedder.shed when this call began
-	ahead      int         // how many other loader calls were running when this call began
-	wanted     int         // how many of its keys have readers; at 0 the call may be cancelled
-	expiry     *time.Timer // cancels the call at keptUntil if it has no reader; may be nil
-	cancelled  bool
-	wasOrphan  bool
+	keys      []localcache.Key
+	cancel    func()
+	began     localcache.Instant
+	keptUntil localcache.Instant
+	serial    uint64      // orders the calls by their start
+	ahead     int         // how many other loader calls were running when this call began
+	wanted    int         // how many of its keys have readers; at 0 the call may be cancelled
+	expiry    *time.Timer // cancels the call at keptUntil if it has no reader; may be nil
+	cancelled bool
+	wasOrphan bool
 }
 
 // Join counts a reader that waits for some keys. The reader must call Leave or LeaveAfter.
@@ -136,14 +124,23 @@ func (rc *ReaderCounts) closeIfIdle(key localcache.Key, counts *keyCounts) {
 	}
 }
 
-// Begin records a loader call for some distinct keys, until end is called. A result that comes after keptUntil cannot
+// An End records the end of a loader call. advise is true the first time that an overdue orphan succeeds after others
+// were cancelled. Those may have been slow too, and not stuck, so the user may need a higher limit.
+type End func(succeeded bool) (advise bool)
+
+// Begin records a loader call for some distinct keys, until End is called. A result that comes after keptUntil cannot
 // be cached, so from then on the call is cancelled if it has no reader. cancel must not block, and may be called at
-// once.
-func (rc *ReaderCounts) Begin(keys []localcache.Key, keptUntil localcache.Instant, cancel func()) (end func(succeeded bool)) {
+// once. All calls must pass the same maxOrphans and slots.
+func (rc *ReaderCounts) Begin(
+	keys []localcache.Key, keptUntil localcache.Instant, maxOrphans int, slots *Limiter, cancel func(),
+) End {
 	c := &runningCall{keys: keys, cancel: cancel, began: localcache.Now(), keptUntil: keptUntil}
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
-	c.serial, c.ahead, c.shedBefore = rc.shedder.begun, rc.shedder.running, rc.shedder.shed
+	if rc.shedder == nil {
+		rc.shedder = &shedder{limit: maxOrphans, slots: slots}
+	}
+	c.serial, c.ahead = rc.shedder.begun, rc.shedder.running
 	rc.shedder.begun++
 	rc.shedder.running++
 	for _, key := range keys {
@@ -155,14 +152,10 @@ func (rc *ReaderCounts) Begin(keys []localcache.Key, keptUntil localcache.Instan
 	}
 	rc.orphanIfUnwanted(c)
 	rc.enforceLimit()
-	return func(succeeded bool) {
-		if wasSlow := rc.end(c, succeeded); wasSlow {
-			rc.OnSlowItem()
-		}
-	}
+	return func(succeeded bool) bool { return rc.end(c, succeeded) }
 }
 
-func (rc *ReaderCounts) end(c *runningCall, succeeded bool) (wasSlow bool) {
+func (rc *ReaderCounts) end(c *runningCall, succeeded bool) (advise bool) {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	for _, key := range c.keys {
@@ -175,12 +168,13 @@ func (rc *ReaderCounts) end(c *runningCall, succeeded bool) (wasSlow bool) {
 	switch {
 	case !succeeded, c.cancelled:
 	case rc.shedder.overdue(c): // the call may have waited in a queue, so it must not raise the usual time
-		wasSlow = c.wasOrphan && rc.shedder.shed > c.shedBefore
+		advise = c.wasOrphan && rc.shedder.shed > 0 && !rc.shedder.advised
+		rc.shedder.advised = rc.shedder.advised || advise
 	default:
 		rc.shedder.learn(c)
 	}
 	rc.enforceLimit()
-	return wasSlow
+	return advise
 }
 
 func (rc *ReaderCounts) orphanIfUnwanted(c *runningCall) {
@@ -196,12 +190,16 @@ func (rc *ReaderCounts) orphanIfUnwanted(c *runningCall) {
 	if c.keptUntil != localcache.Never {
 		c.expiry = time.AfterFunc(c.keptUntil.Sub(now), c.cancel)
 	}
-	rc.shedder.add(c)
+	i, _ := rc.shedder.find(c)
+	rc.shedder.orphans = slices.Insert(rc.shedder.orphans, i, c)
+	c.wasOrphan = true
 }
 
 // adopt takes a loader call off the list of calls without a reader, and stops the timer that would cancel it.
 func (rc *ReaderCounts) adopt(c *runningCall) {
-	rc.shedder.remove(c)
+	if i, found := rc.shedder.find(c); found {
+		rc.shedder.orphans = slices.Delete(rc.shedder.orphans, i, i+1)
+	}
 	if c.expiry != nil {
 		c.expiry.Stop()
 	}
@@ -215,29 +213,23 @@ func (rc *ReaderCounts) EnforceLimit() {
 }
 
 func (rc *ReaderCounts) enforceLimit() {
-	if rc.timer != nil {
-		rc.timer.Stop()
+	s := rc.shedder
+	if s == nil {
+		return
 	}
-	limit := rc.limit()
-	for c := rc.shedder.surplus(limit); c != nil; c = rc.shedder.surplus(limit) {
-		if wait := rc.shedder.untilOverdue(c); wait > 0 {
-			rc.timer = time.AfterFunc(wait, rc.EnforceLimit)
+	if s.timer != nil {
+		s.timer.Stop()
+	}
+	for c := s.surplus(); c != nil; c = s.surplus() {
+		if wait := s.untilOverdue(c); wait > 0 {
+			s.timer = time.AfterFunc(wait, rc.EnforceLimit)
 			return
 		}
 		rc.adopt(c)
-		rc.shedder.shed++
+		s.shed++
 		c.cancelled = true
 		c.cancel()
 	}
-}
-
-// limit returns how many overdue orphans may run. An orphan keeps the only slot until another load waits for it,
-// because a slow item could otherwise never reach the cache.
-func (rc *ReaderCounts) limit() int {
-	if slots := rc.Slots.Max; slots > 1 || slots == 1 && rc.Slots.Queued() > 0 {
-		return min(rc.MaxOrphans, slots-1)
-	}
-	return rc.MaxOrphans
 }
 
 // CancelledFromOutside records that a loader call has failed with the cancellation of another context. If the limit has
@@ -249,19 +241,18 @@ func (rc *ReaderCounts) limit() int {
 func (rc *ReaderCounts) CancelledFromOutside() {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
-	rc.shedder.coupled = rc.shedder.shed > 0
+	if s := rc.shedder; s != nil && s.shed > 0 {
+		s.coupled = true
+	}
 }
 
-// Shed returns how many calls the limit has cancelled.
-func (rc *ReaderCounts) Shed() uint64 {
+// Stats returns how many calls the limit has cancelled, and how long a loader call takes while the database is healthy.
+// That time is 0 until a call has succeeded.
+func (rc *ReaderCounts) Stats() (shed uint64, usual time.Duration) {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
-	return rc.shedder.shed
-}
-
-// Usual returns how long a loader call takes while the database is healthy. It is 0 until a call has succeeded.
-func (rc *ReaderCounts) Usual() time.Duration {
-	rc.mu.Lock()
-	defer rc.mu.Unlock()
-	return rc.shedder.usual
+	if rc.shedder == nil {
+		return 0, 0
+	}
+	return rc.shedder.shed, rc.shedder.usual
 }

@@ -8,6 +8,9 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
+// DefaultMaxOrphans is the default of Config.MaxOrphanedLoads. It leaves half of the smallest usual pool free.
+const DefaultMaxOrphans = minPool / 2
+
 // A shedder chooses which orphans to cancel. An orphan is a loader call whose readers have all left. Without a limit,
 // orphans fail healthy requests:
 //
@@ -18,6 +21,9 @@ import (
 // A call is overdue after twice the usual time. Only a limited number of orphans may be overdue. The orphans that began
 // first go on, so that slow items still reach the cache.
 type shedder struct {
+	limit   int            // how many orphans may be overdue
+	slots   *Limiter       // overdue orphans leave one of its slots free
+	timer   *time.Timer    // fires when the next orphan beyond the limit is overdue; may be nil
 	orphans []*runningCall // in the order in which they began
 	running int            // how many loader calls are running
 	begun   uint64         // how many loader calls have begun
@@ -30,6 +36,7 @@ type shedder struct {
 
 	// coupled turns the limit off. The loader calls share their queries, so cancelling one call fails others.
 	coupled bool
+	advised bool // see End
 }
 
 const (
@@ -41,25 +48,19 @@ const (
 	decay = 8
 )
 
+// find returns the place of a call among the orphans.
 func (s *shedder) find(c *runningCall) (index int, found bool) {
 	return slices.BinarySearchFunc(s.orphans, c, func(a, b *runningCall) int { return cmp.Compare(a.serial, b.serial) })
 }
 
-func (s *shedder) add(c *runningCall) {
-	i, _ := s.find(c)
-	s.orphans = slices.Insert(s.orphans, i, c)
-	c.wasOrphan = true
-}
-
-func (s *shedder) remove(c *runningCall) {
-	if i, found := s.find(c); found {
-		s.orphans = slices.Delete(s.orphans, i, i+1)
-	}
-}
-
 // surplus returns the oldest orphan beyond the limit, or nil. It must be cancelled once it is overdue, because the
 // older orphans are then overdue too.
-func (s *shedder) surplus(limit int) *runningCall {
+func (s *shedder) surplus() *runningCall {
+	limit, slots := s.limit, s.slots
+	// An orphan keeps an only slot until another load waits for it, or a slow item could never reach the cache.
+	if slots.Max > 1 || slots.Max == 1 && slots.Queued() > 0 {
+		limit = min(limit, slots.Max-1)
+	}
 	if s.coupled || s.usual == 0 || len(s.orphans) <= limit {
 		return nil
 	}

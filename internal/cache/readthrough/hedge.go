@@ -15,8 +15,8 @@ import (
 // hedged loads, readers wait for the lease of a crashed node until its TTL ends. In TestOverload/loader-killed, 405 of
 // 760 reads then fail, instead of none.
 //
-// A reader starts hedged loads once it has used half its time: progress.shouldHedge says for which keys. If the node with
-// the lease is dead, a reader starts them after deadNodeWait at the latest, with or without a deadline.
+// A reader starts hedged loads once it has used half its time: progress.shouldHedge says for which keys. If the node
+// with the lease is dead, a reader starts them after deadNodeWait at the latest, with or without a deadline.
 //
 // A hedged load has its own flight and no lease. The original flight goes on, and the reader takes the first success.
 // Readers share a hedged load that began after they did.
@@ -32,7 +32,7 @@ func (p *Pipeline) hedgeDelay() time.Duration { return p.Node.RemoteTimeout / 10
 func (r *read) considerHedge(now localcache.Instant) {
 	var delayed []*keyRead
 	pastHalf := r.plan.budget.pastHalf(now)
-	limits := hedgeLimits{keys: r.plan.keys, roundTrip: r.hedgeDelay(), usualLoad: r.readerCounts.Usual()}
+	limits := hedgeLimits{keys: r.plan.keys, roundTrip: r.hedgeDelay(), usualLoad: r.usualLoad()}
 	for i := range r.waiting.batch {
 		s := &r.waiting.batch[i]
 		if r.settle(s) || r.flights.Done(s.flight) == nil {

@@ -74,7 +74,7 @@ type Errors interface {
 	ForReader(error) error // converts the error that a user's read returns for a key
 }
 
-// A Config describes one cache. The root package's Config documents the fields from Load on.
+// A Config describes one cache. The root package's Config documents the fields from Load to TraceKeys.
 type Config struct {
 	Node   *node.Node
 	Scope  *node.Scope
@@ -92,14 +92,14 @@ type Config struct {
 
 	Errors Errors
 
-	// Extends means that a refresh restarts the TTL instead of calling a loader. The cache of tag generations sets it.
-	Extends bool
-
 	Load                                 Loader
 	LoadMany                             LoadManyFunc
 	LoadTimeout, SoftTimeout, SourceLag  time.Duration
 	MaxConcurrentLoads, MaxOrphanedLoads int
 	NoMarkers, TraceKeys                 bool
+
+	// Extends means that a refresh restarts the TTL instead of calling a loader. The cache of tag generations sets it.
+	Extends bool
 }
 
 // Hooks connect the features that build on the pipeline. Set them before the first read. Only Events is required.
@@ -183,8 +183,6 @@ func New(config Config) *Pipeline {
 	p := &Pipeline{View: view, touch: n.Touch, Config: config, sizes: heapsize.New(config.Codec.Type), lag: NewLagMarks(n.Local, config.SourceLag)}
 	p.reader.Rules, p.reader.View, p.flights.View = &n.Rules, view, view
 	p.Limiter.Max, p.flights.Ordered = config.MaxConcurrentLoads, n.NoRedis
-	p.readerCounts.MaxOrphans, p.readerCounts.Slots = config.MaxOrphanedLoads, &p.Limiter
-	p.readerCounts.OnSlowItem = SlowItemAdvice(n, config.Keys.Cache)
 	p.flights.RegistersKeys = n.Servers.Capabilities().RegistersKeys
 	p.watch = readonly.NewWatch[localcache.Key](config.Keys.Cache, n.OnModified)
 	p.spareReads = new(sync.Pool)

@@ -53,50 +53,59 @@ func (r *read) leaveReaders() {
 // awaited reports whether a reader is waiting for a flight's key.
 func (p *Pipeline) awaited(f *flight) bool { return p.readerCounts.Of(f.Key).Waiting }
 
-// cancelIfUnwanted lets inflight.ReaderCounts cancel a loader call whose readers have all left. Call end when the
+// cancelIfUnwanted lets inflight.ReaderCounts cancel a loader call whose readers have all left. Call End when the
 // loader has returned.
-func (r *read) cancelIfUnwanted(attempts []*attempt, cancel func()) (end func(succeeded bool)) {
+func (r *read) cancelIfUnwanted(attempts []*attempt, cancel func()) inflight.End {
 	if r.plan.lease == noLease { // a load that stores nothing ends with its caller
-		return func(bool) {}
+		return func(bool) bool { return false }
 	}
 	var keptUntil localcache.Instant
 	for _, a := range attempts {
 		keptUntil = max(keptUntil, r.keptUntil(a))
 	}
 	keys := lists.Map(attempts, func(a *attempt) localcache.Key { return a.Key })
-	if r.plan.lease == toRefresh {
-		return r.beginRefresh(keys, keptUntil, cancel)
+	if r.plan.lease != toRefresh {
+		return r.readerCounts.Begin(keys, keptUntil, r.MaxOrphanedLoads, &r.Limiter, cancel)
 	}
-	return r.readerCounts.Begin(keys, keptUntil, cancel)
+	leave := r.joinForRefresh(keys)
+	end := r.readerCounts.Begin(keys, keptUntil, r.MaxOrphanedLoads, &r.Limiter, cancel)
+	return func(succeeded bool) (advise bool) {
+		defer leave()
+		return end(succeeded)
+	}
 }
 
-// beginRefresh is ReaderCounts.Begin for a refresh. The read that has started the refresh counts as its reader for the
-// length of that read's timeout. Its own query would have run as long. If a refresh had no reader from its start, a
-// burst of healthy refreshes would queue for the connection pool, look overdue, and be cancelled.
-func (r *read) beginRefresh(keys []localcache.Key, keptUntil localcache.Instant, cancel func()) func(succeeded bool) {
-	counts := &r.readerCounts
-	counts.Join(keys...)
-	leave := sync.OnceFunc(func() { counts.Leave(keys...) })
-	timeout := time.AfterFunc(reqctx.TimeoutOf(r.origin()), leave)
-	end := counts.Begin(keys, keptUntil, cancel)
-	return func(succeeded bool) {
-		end(succeeded)
+// joinForRefresh counts the read that has started a refresh as its reader, for the length of that read's timeout or
+// until leave is called. The read's own query would have run as long. If a refresh had no reader from its start, a burst
+// of healthy refreshes would queue for the connection pool, look overdue, and be cancelled.
+func (r *read) joinForRefresh(keys []localcache.Key) (leave func()) {
+	r.readerCounts.Join(keys...)
+	leaveOnce := sync.OnceFunc(func() { r.readerCounts.Leave(keys...) })
+	timeout := time.AfterFunc(reqctx.TimeoutOf(r.origin()), leaveOnce)
+	return func() {
 		timeout.Stop()
-		leave()
+		leaveOnce()
 	}
 }
 
 // LoadsShed returns how many loader calls Config.MaxOrphanedLoads has cancelled.
-func (p *Pipeline) LoadsShed() uint64 { return p.readerCounts.Shed() }
+func (p *Pipeline) LoadsShed() uint64 {
+	shed, _ := p.readerCounts.Stats()
+	return shed
+}
 
-// SlowItemAdvice returns the function for ReaderCounts.OnSlowItem of a cache. It logs once.
-func SlowItemAdvice(n *node.Node, cache string) func() {
-	return sync.OnceFunc(func() {
-		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
-			"nearcache: a slow load succeeded after others were cancelled for lack of a reader: "+
-				"if some items are always slow, raise Config.MaxOrphanedLoads",
-			slog.String("cache", cache))
-	})
+// usualLoad returns how long a loader call takes while the database is healthy, or 0 until a call has succeeded.
+func (p *Pipeline) usualLoad() time.Duration {
+	_, usual := p.readerCounts.Stats()
+	return usual
+}
+
+// AdviseHigherLimit logs that a cache's limit of orphans may be too low: see inflight.End.
+func AdviseHigherLimit(n *node.Node, cache string) {
+	n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
+		"nearcache: a slow load succeeded after others were cancelled for lack of a reader: "+
+			"if some items are always slow, raise Config.MaxOrphanedLoads",
+		slog.String("cache", cache))
 }
 
 // keptUntil returns until when the result of a load that begins now could be cached for later readers, or 0 if it
