@@ -644,6 +644,13 @@ var regressions = map[string]scenario{
 		{after: 2200 * ms, do: failSource, lasts: 300 * ms},
 		{do: get},
 	}},
+	"a batch does not outrun a pending deletion": {options: []string{"LoadMany", "uneven source", "SourceLag"}, steps: []step{
+		{do: getMany, keys: 3},
+		{after: 60 * ms, do: cut, lasts: 50 * ms},
+		{do: delayPushes, lasts: 1500 * ms},
+		{after: ms, do: getItem, repeat: 2, every: 60 * ms},
+		{do: invalidate},
+	}},
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},

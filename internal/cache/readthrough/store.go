@@ -205,7 +205,7 @@ func (r *read) replaceLeases(ctx context.Context, attempts []*attempt, replaceme
 		}
 		release()
 	} else if len(replacements) > 1 {
-		r.Node.Remote.Leases.ReplaceMany(ctx, replacements)
+		r.replaceMany(ctx, replacements)
 	}
 	for i, a := range attempts {
 		err := replacements[i].Err
@@ -214,6 +214,23 @@ func (r *read) replaceLeases(ctx context.Context, attempts []*attempt, replaceme
 		}
 		if a.stored = replacements[i].Replaced; !a.stored {
 			r.noteUnstored(a.Key, err)
+		}
+	}
+}
+
+// replaceMany stores a batch of results after this node's pending deletions of their keys, as Leases.Replace does for
+// one. Otherwise a lease that still stands would not prove that nobody has invalidated its key:
+//
+//  1. A batch loads v1. This node commits v2, and its deletion stays pending in a short outage.
+//  2. A later read on this node waits for the batch.
+//  3. The batch replaces its lease before the deletion is delivered, and answers that read with v1.
+func (r *read) replaceMany(ctx context.Context, replacements []l2.Replacement) {
+	keys := lists.Map(replacements, func(p l2.Replacement) string { return p.Key })
+	undeleted := r.Node.Remote.Pending.AwaitDeletes(ctx, keys...)
+	r.Node.Remote.Leases.ReplaceMany(ctx, replacements)
+	for i, err := range undeleted {
+		if err != nil {
+			replacements[i].Replaced = false // the deletion will remove the result
 		}
 	}
 }
