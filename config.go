@@ -134,8 +134,8 @@ type Config[V any] struct {
 	// connection pool. Default 2.
 	//
 	// A load is overdue after twice the node's usual load time, and never before the node's first successful load.
-	// Readers on other nodes do not count. A refresh has a reader for the timeout of the read that started it. Under
-	// MaxConcurrentLoads, overdue loads without a reader leave one slot to other loads.
+	// Readers on other nodes do not count. A refresh has a reader for the timeout of the read that started it, and at
+	// least for a second. Under MaxConcurrentLoads, overdue loads without a reader leave one slot to other loads.
 	//
 	// Raise the limit if some items always take much longer than others, and longer than their readers wait. Keep it
 	// well below the size of the pool. CacheStats.LoadsShed counts the cancellations.

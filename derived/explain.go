@@ -137,11 +137,10 @@ func (c *cache) stats() Stats {
 
 func (c *cache) snapshot() telemetry.CacheSnapshot {
 	stats := c.stats()
-	shed, _ := c.demand.Stats()
 	return c.counts.reported.Raise(telemetry.CacheSnapshot{
 		Name:      c.config.Name,
 		Local:     telemetry.Results{Hit: int64(stats.Hits), Miss: int64(stats.Misses)},
 		Coalesced: telemetry.Coalesced{Process: int64(c.counts.coalesced.Load())},
-		Shed:      int64(shed),
+		Shed:      int64(c.demand.Stats().Shed),
 	})
 }

@@ -165,13 +165,8 @@ func (rc *ReaderCounts) end(c *runningCall, succeeded bool) (advise bool) {
 	}
 	rc.adopt(c)
 	rc.shedder.running--
-	switch {
-	case !succeeded, c.cancelled:
-	case rc.shedder.overdue(c): // the call may have waited in a queue, so it must not raise the usual time
-		advise = c.wasOrphan && rc.shedder.shed > 0 && !rc.shedder.advised
-		rc.shedder.advised = rc.shedder.advised || advise
-	default:
-		rc.shedder.learn(c)
+	if succeeded && !c.cancelled {
+		advise = rc.shedder.succeeded(c)
 	}
 	rc.enforceLimit()
 	return advise
@@ -226,7 +221,7 @@ func (rc *ReaderCounts) enforceLimit() {
 			return
 		}
 		rc.adopt(c)
-		s.shed++
+		s.Shed++
 		c.cancelled = true
 		c.cancel()
 	}
@@ -241,18 +236,17 @@ func (rc *ReaderCounts) enforceLimit() {
 func (rc *ReaderCounts) CancelledFromOutside() {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
-	if s := rc.shedder; s != nil && s.shed > 0 {
+	if s := rc.shedder; s != nil && s.Shed > 0 {
 		s.coupled = true
 	}
 }
 
-// Stats returns how many calls the limit has cancelled, and how long a loader call takes while the database is healthy.
-// That time is 0 until a call has succeeded.
-func (rc *ReaderCounts) Stats() (shed uint64, usual time.Duration) {
+// Stats describes the loader calls so far.
+func (rc *ReaderCounts) Stats() LoadStats {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	if rc.shedder == nil {
-		return 0, 0
+		return LoadStats{}
 	}
-	return rc.shedder.shed, rc.shedder.usual
+	return rc.shedder.LoadStats
 }

@@ -27,16 +27,22 @@ type shedder struct {
 	orphans []*runningCall // in the order in which they began
 	running int            // how many loader calls are running
 	begun   uint64         // how many loader calls have begun
-	shed    uint64         // how many orphans the limit has cancelled
 
-	// usual is how long a loader call takes on a healthy database, or 0 before the first success. It is the longest of
-	// the recent calls that were neither overdue nor likely to have queued.
-	usual   time.Duration
-	lowered localcache.Instant // when a call last lowered usual: see learn
+	LoadStats
+	lowered localcache.Instant // when a call last lowered Usual
 
 	// coupled turns the limit off. The loader calls share their queries, so cancelling one call fails others.
 	coupled bool
 	advised bool // see End
+}
+
+// LoadStats describe the loader calls of a cache. The durations are 0 before the first success.
+type LoadStats struct {
+	// Usual is how long a loader call takes on a healthy database. It is the longest of the recent calls that were
+	// neither overdue nor likely to have queued.
+	Usual  time.Duration
+	Latest time.Duration // of the last call that has succeeded, overdue or not
+	Shed   uint64        // how many orphans the limit has cancelled
 }
 
 const (
@@ -61,7 +67,7 @@ func (s *shedder) surplus() *runningCall {
 	if slots.Max > 1 || slots.Max == 1 && slots.Queued() > 0 {
 		limit = min(limit, slots.Max-1)
 	}
-	if s.coupled || s.usual == 0 || len(s.orphans) <= limit {
+	if s.coupled || s.Usual == 0 || len(s.orphans) <= limit {
 		return nil
 	}
 	return s.orphans[limit]
@@ -69,25 +75,29 @@ func (s *shedder) surplus() *runningCall {
 
 // untilOverdue returns the time until a call is overdue, which is 0 or less if it is. The usual time must be known.
 func (s *shedder) untilOverdue(c *runningCall) time.Duration {
-	return c.began.Add(2*s.usual + time.Nanosecond).Sub(localcache.Now())
+	return c.began.Add(2*s.Usual + time.Nanosecond).Sub(localcache.Now())
 }
 
-func (s *shedder) overdue(c *runningCall) bool { return s.usual > 0 && s.untilOverdue(c) <= 0 }
-
-// learn adapts the usual time to a call that has succeeded before it was overdue.
-func (s *shedder) learn(c *runningCall) {
+// succeeded adapts the usual time to a successful call. For advise, see End.
+func (s *shedder) succeeded(c *runningCall) (advise bool) {
+	s.Latest = max(localcache.Now().Sub(c.began), time.Nanosecond)
+	if s.Usual > 0 && s.untilOverdue(c) <= 0 { // the call may have waited in a queue, so it must not raise the usual time
+		advise = c.wasOrphan && s.Shed > 0 && !s.advised
+		s.advised = s.advised || advise
+		return advise
+	}
 	// In a growing queue, each call takes only a little longer than the previous call. If the usual time followed these
 	// calls, no call would ever be overdue.
 	mayHaveQueued := c.ahead >= minPool && len(s.orphans) >= minPool
-	if mayHaveQueued && s.usual > 0 {
-		return
+	if mayHaveQueued && s.Usual > 0 {
+		return false
 	}
-	took := max(localcache.Now().Sub(c.began), time.Nanosecond)
 	// Overlapping calls lower the usual time only once. They may all have joined one shared query just before its end,
 	// and so look fast.
 	if c.began >= s.lowered {
-		s.usual -= s.usual / decay
-		s.lowered = c.began.Add(took)
+		s.Usual -= s.Usual / decay
+		s.lowered = c.began.Add(s.Latest)
 	}
-	s.usual = max(s.usual, took)
+	s.Usual = max(s.Usual, s.Latest)
+	return false
 }

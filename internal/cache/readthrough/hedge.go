@@ -32,7 +32,9 @@ func (p *Pipeline) hedgeDelay() time.Duration { return p.Node.RemoteTimeout / 10
 func (r *read) considerHedge(now localcache.Instant) {
 	var delayed []*keyRead
 	pastHalf := r.plan.budget.pastHalf(now)
-	limits := hedgeLimits{keys: r.plan.keys, roundTrip: r.hedgeDelay(), usualLoad: r.usualLoad()}
+	// The usual time ignores overdue loads. After one fast load, it would make every ordinary lease look far overdue.
+	loads := r.readerCounts.Stats()
+	limits := hedgeLimits{keys: r.plan.keys, roundTrip: r.hedgeDelay(), usualLoad: max(loads.Usual, loads.Latest)}
 	for i := range r.waiting.batch {
 		s := &r.waiting.batch[i]
 		if r.settle(s) || r.flights.Done(s.flight) == nil {

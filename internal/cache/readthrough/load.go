@@ -95,7 +95,7 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 // mayBeOwnTimeout reports whether a timeout that looks like another request's deadline could be the loader's own, such
 // as a query timeout. A loader's own timeout is longer than a usual load, so a quicker failure is not its own.
 func (r *read) mayBeOwnTimeout(err error, began localcache.Instant) bool {
-	return errors.Is(err, context.DeadlineExceeded) && localcache.Now().Sub(began) > r.usualLoad()
+	return errors.Is(err, context.DeadlineExceeded) && localcache.Now().Sub(began) > r.readerCounts.Stats().Usual
 }
 
 const (

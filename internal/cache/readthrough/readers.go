@@ -75,13 +75,17 @@ func (r *read) cancelIfUnwanted(attempts []*attempt, cancel func()) inflight.End
 	}
 }
 
+// minRefreshWait is how long a refresh counts as awaited at least. Refreshes exist for items that take longer than their
+// readers wait.
+const minRefreshWait = time.Second
+
 // joinForRefresh counts the read that has started a refresh as its reader, for the length of that read's timeout or
 // until leave is called. The read's own query would have run as long. If a refresh had no reader from its start, a burst
 // of healthy refreshes would queue for the connection pool, look overdue, and be cancelled.
 func (r *read) joinForRefresh(keys []localcache.Key) (leave func()) {
 	r.readerCounts.Join(keys...)
 	leaveOnce := sync.OnceFunc(func() { r.readerCounts.Leave(keys...) })
-	timeout := time.AfterFunc(reqctx.TimeoutOf(r.origin()), leaveOnce)
+	timeout := time.AfterFunc(max(reqctx.TimeoutOf(r.origin()), minRefreshWait), leaveOnce)
 	return func() {
 		timeout.Stop()
 		leaveOnce()
@@ -89,16 +93,7 @@ func (r *read) joinForRefresh(keys []localcache.Key) (leave func()) {
 }
 
 // LoadsShed returns how many loader calls Config.MaxOrphanedLoads has cancelled.
-func (p *Pipeline) LoadsShed() uint64 {
-	shed, _ := p.readerCounts.Stats()
-	return shed
-}
-
-// usualLoad returns how long a loader call takes while the database is healthy, or 0 until a call has succeeded.
-func (p *Pipeline) usualLoad() time.Duration {
-	_, usual := p.readerCounts.Stats()
-	return usual
-}
+func (p *Pipeline) LoadsShed() uint64 { return p.readerCounts.Stats().Shed }
 
 // AdviseHigherLimit logs that a cache's limit of orphans may be too low: see inflight.End.
 func AdviseHigherLimit(n *node.Node, cache string) {

@@ -130,15 +130,22 @@ func (n partlySick) setDue(t *testing.T) (keys []string) {
 	return keys
 }
 
-func TestHangingRefreshesBecomeOrphansAfterTheirReadersTimeout(t *testing.T) {
-	for name, detached := range map[string]bool{"default": false, "DetachedRefresh": true} {
+func TestHangingRefreshesBecomeOrphans(t *testing.T) {
+	for name, test := range map[string]struct {
+		timeout, after time.Duration
+		detached       bool
+	}{
+		"after a second":       {timeout: 300 * ms, after: time.Second},
+		"after a long timeout": {timeout: 3 * time.Second, after: 3 * time.Second},
+		"with DetachedRefresh": {timeout: 3 * time.Second, after: 3 * time.Second, detached: true},
+	} {
 		RunVirtual(t, name, func(t *testing.T) {
-			config := nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5, DetachedRefresh: detached}
+			config := nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5, DetachedRefresh: test.detached}
 			n := newPartlySick(t, time.Hour, config)
 			for _, key := range n.setDue(t) {
-				Check(t, errorOf(n.Get(within(t, 300*ms), key)))
+				Check(t, errorOf(n.Get(within(t, test.timeout), key)))
 			}
-			time.Sleep(290 * ms)
+			time.Sleep(test.after - 10*ms)
 			n.wantRunning(t, 10)
 			time.Sleep(20 * ms)
 			n.wantRunning(t, 2)

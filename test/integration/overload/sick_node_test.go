@@ -82,6 +82,22 @@ func TestLeaseIsHedgedOnlyWhenFarOverdue(t *testing.T) {
 	}
 }
 
+// The usual time stays at that of the first load, because all later loads are overdue.
+func TestOneFastLoadDoesNotMakeEveryLeaseFarOverdue(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		db, server := &source{took: ms}, StartMemory(t)
+		cache := newNode(t, server, nearcache.Config[string]{Load: db.load})
+		Want(t, cache, "fast", "fast")
+		db.took = 300 * ms
+		Want(t, cache, "ordinary", "ordinary")
+		holdLease(t, server, db)
+		Check(t, errorOf(cache.Get(within(t, 400*ms), "k")))
+		if n := db.queries.Load(); n != 3 {
+			t.Errorf("three items took %d queries", n)
+		}
+	})
+}
+
 func TestFarOverdueWriteIsNotHedged(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		db, server := &source{took: ms}, StartMemory(t)
