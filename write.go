@@ -48,9 +48,10 @@ func ttlOverride(cache string, options []WriteOption) (time.Duration, error) {
 // ErrPending, the node deletes the key when Redis answers again, and does not send the value again. During an outage
 // the error matches ErrUnavailable.
 //
-// If ctx ends first, the write continues. This node's later writes and deletions of the key wait for it, for up to
-// Options.RemoteTimeout. After that a write fails, and a deletion stays pending. The late value may still overwrite
-// another node's write, so a cache with Config.Load or LoadMany then deletes the key. In any other cache it stays.
+// If ctx ends first, the write continues and may arrive after your next one. A cache with Config.Load or LoadMany then
+// deletes the key. In any other cache the late value stays, even after a later Delete. Unlike go-redis and rueidis,
+// Set sends the write even if ctx has already ended. Where the order matters, check ctx.Err first, or pass
+// context.WithoutCancel.
 func (c *Cache[V]) Set(ctx context.Context, key string, value V, options ...WriteOption) error {
 	return c.core.set(ctx, key, erased.Of(&value), options)
 }

@@ -1,7 +1,6 @@
 package dropin
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -129,7 +128,7 @@ func (e *Effects) Plain() bool {
 
 // Before must be called before commands are sent. It first sends the pending deletions of their keys, and evicts the
 // keys that they write. Otherwise a read could return a deleted value, and a retried deletion could remove a new value.
-// It also waits for a cache's abandoned write of a written key. After an error, the commands should not be sent.
+// After an error, the commands should not be sent.
 func (c *Cache) Before(ctx context.Context, e *Effects) error {
 	inflight.InputsOf(ctx).Refuse("", Uncached)
 	return c.prepare(ctx, e)
@@ -137,8 +136,7 @@ func (c *Cache) Before(ctx context.Context, e *Effects) error {
 
 // prepare is Before, except that a derived value that sends the commands can still be cached.
 func (c *Cache) prepare(ctx context.Context, e *Effects) (err error) {
-	err = cmp.Or(c.remote.AwaitTurn(ctx, c.remote.Turn(), e.written...)...)
-	if err == nil && c.remote.Undelivered.Waiting.Load() > 0 {
+	if c.remote.Undelivered.Waiting.Load() > 0 {
 		err = reply.FirstError(c.remote.Pending.AwaitDeletes(ctx, e.written...)...)
 		if err == nil {
 			err = c.SendPending(ctx, e.read)

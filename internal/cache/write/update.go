@@ -2,7 +2,6 @@ package write
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +13,6 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -44,9 +42,6 @@ func (w *Writer) Update(
 	}
 	defer w.Node.End()
 	defer w.updates.lock(ctx, strings.Clone(key), w.LeaseTTL)()
-	if err := cmp.Or(w.Redis.AwaitTurn(ctx, w.Redis.Turn(), w.Keys.Full(key))...); err != nil {
-		return none, one(node.Outage(ctx, err, "the item is not updated")), nil
-	}
 	for range maxTries {
 		value, swapped, failures, err := w.tryUpdate(ctx, key, change, override)
 		if failures != nil || err != nil {

@@ -32,13 +32,9 @@ import (
 // Redis is the part of l2.Store that a Writer uses.
 type Redis interface {
 	Put(ctx context.Context, key string, data []byte, ttl time.Duration, late func(error)) error
-	PutMany(ctx context.Context, turn l2.Turn, keys []string, values []l2.Setting) []error
+	PutMany(ctx context.Context, keys []string, values []l2.Setting) []error
 	Touch(ctx context.Context, key string, ttl time.Duration) (bool, error)
 	DeleteWithTombstones(ctx context.Context, keys []string, goneTTL time.Duration) []error
-	DeleteForWrite(ctx context.Context, keys []string) []error
-	Turn() l2.Turn
-	AwaitTurn(ctx context.Context, turn l2.Turn, keys ...string) []error
-	Abandon(keys []string, ended <-chan struct{})
 	TryPending(ctx context.Context, keys []string)
 	QueueDelete(key string) (queued bool)
 	RunDetached(ctx context.Context, do func(context.Context) error) error
@@ -193,7 +189,7 @@ func (w *Writer) Set(ctx context.Context, key string, value erased.Value, overri
 		case w.Store != nil:
 			stored, err = w.setThrough(ctx, key, value, s)
 		case w.NoRedis || s.TTL == 0:
-			err = cmp.Or(w.Redis.DeleteWithTombstones(ctx, full, 0)...)
+			err = w.delete(ctx, full[0])
 		default:
 			err = w.put(ctx, full[0], s.Setting)
 		}
@@ -231,7 +227,7 @@ func (w *Writer) put(ctx context.Context, full string, s l2.Setting) error {
 		case !w.LoaderInfo.Configured: // do not delete: Redis may hold the only copy
 		case err != nil: // the value may still reach Redis, and overwrite a later write
 			w.Redis.QueueDelete(full)
-		default: // the late value may have overwritten another node's later write
+		default: // the late value may have overwritten the caller's next write
 			_ = w.delete(context.Background(), full) // a failed deletion is queued and retried
 		}
 	})
@@ -254,27 +250,23 @@ func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setti
 			return false
 		}
 	}
-	turn, ended := w.Redis.Turn(), make(chan struct{})
 	if err := w.Redis.RunDetached(ctx, func(lasting context.Context) error {
-		failures = w.Redis.PutMany(lasting, turn, full, settings)
+		failures = w.Redis.PutMany(lasting, full, settings)
 		if !hasLeft() || w.LoaderInfo.Configured { // otherwise do not delete: Redis may hold the only copies
 			for i, err := range failures {
 				failures[i] = w.dropUnwritten(lasting, full[i], err)
 			}
 			w.deleteAfterBreak(lasting, full, failures)
 		}
-		isLate := hasLeft()
-		if isLate && w.LoaderInfo.Configured { // the late values may have overwritten other nodes' later writes
-			_ = w.Redis.DeleteForWrite(lasting, full) // a failed deletion is queued
-		}
-		close(ended)
-		if isLate { // readers may have cached the old values since the caller returned
+		if hasLeft() { // readers may have cached the old values since the caller returned
+			if w.LoaderInfo.Configured { // the late values may have overwritten the caller's next write
+				_ = w.Redis.DeleteWithTombstones(lasting, full, 0) // a failed deletion is queued
+			}
 			w.Node.Overwritten(full...)
 			_ = w.Node.Announce(lasting, full) // a failed announcement is queued
 		}
 		return nil
 	}); err != nil {
-		w.Redis.Abandon(full, ended)
 		return slices.Repeat(Failures{err}, len(full))
 	}
 	return failures
@@ -304,9 +296,8 @@ func (w *Writer) deleteAfterBreak(ctx context.Context, full []string, failures F
 	}
 }
 
-// delete deletes a key as a step of a write that has had its turn.
 func (w *Writer) delete(ctx context.Context, full string) error {
-	return cmp.Or(w.Redis.DeleteForWrite(ctx, []string{full})...)
+	return cmp.Or(w.Redis.DeleteWithTombstones(ctx, []string{full}, 0)...)
 }
 
 // Delete deletes items in Redis. With fromSource, it first calls Remove to delete them in the database, and deletes

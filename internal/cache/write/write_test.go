@@ -83,11 +83,6 @@ func (f *fake) DeleteWithTombstones(context.Context, []string, time.Duration) []
 	return one(f.step("delete"))
 }
 
-func (f *fake) DeleteForWrite(context.Context, []string) []error { return one(f.step("delete")) }
-
-func (f *fake) Turn() l2.Turn                                         { return 0 }
-func (f *fake) AwaitTurn(context.Context, l2.Turn, ...string) []error { return nil }
-
 func (f *fake) Acquire(context.Context, string, string, time.Duration) (bool, error) {
 	return f.swap("create")
 }

@@ -6,8 +6,8 @@ import (
 )
 
 // An Attempt lets a caller such as Close wait for one try to deliver the pending invalidations. The attempt ends when
-// the queue is empty, or when a pass over the queue that began after the request has failed, or has delivered
-// nothing while no abandoned write was running. The zero Attempt has nothing to deliver.
+// the queue is empty, or when a pass over the queue that began after the request has failed or delivered nothing. The
+// zero Attempt has nothing to deliver.
 type Attempt struct{ stalled, loopEnded <-chan struct{} }
 
 // Wait returns when the attempt or ctx has ended.

@@ -68,39 +68,7 @@ func (e *detachedError) Unwrap() error { return e.cause }
 // DeleteWithTombstones deletes keys from Redis, even if ctx ends first, and queues the deletions that fail. It first
 // writes the tombstones that SourceLag and FailSafe need. gone is the minimum TTL of the tombstones for FailSafe; with
 // 0, this node's caches decide. The result is nil, or one error or nil per key.
-//
-// It first waits for the abandoned writes of the keys. If that wait ends early, the key's deletion is queued.
 func (r *Store) DeleteWithTombstones(ctx context.Context, keys []string, gone time.Duration) []error {
-	turn := r.Turn()
-	failures := r.AwaitTurn(ctx, turn, keys...)
-	if cmp.Or(failures...) == nil {
-		return r.deleteNow(ctx, keys, gone)
-	}
-	pending := deletionWith(gone)
-	pending.turn = turn
-	var ready []int
-	for i, cause := range failures {
-		if cause == nil {
-			ready = append(ready, i)
-		} else {
-			failures[i] = errs.Unaccepted(cause, r.Undelivered.enqueueDeletions(pending, keys[i]))
-		}
-	}
-	if len(ready) > 0 {
-		for n, err := range r.deleteNow(ctx, lists.Pick(keys, ready), gone) {
-			failures[ready[n]] = err
-		}
-	}
-	return failures
-}
-
-// DeleteForWrite is DeleteWithTombstones as a step of a write that has had its turn. It waits for no abandoned write,
-// because that may be the same write.
-func (r *Store) DeleteForWrite(ctx context.Context, keys []string) []error {
-	return r.deleteNow(ctx, keys, 0)
-}
-
-func (r *Store) deleteNow(ctx context.Context, keys []string, gone time.Duration) []error {
 	if !r.hasRedis() { // a client without Redis only announces the keys on the bus
 		return nil
 	}

@@ -14,5 +14,4 @@
 //     cache can load the item again, a failed write is queued as a deletion of its key: a pending deletion.
 //   - Only a call or an outbox row that names a prefix deletes by prefix. A full queue loses the deletion instead.
 //   - A pending deletion is sent before the key's next read or write: see SendPending and AwaitDeletes.
-//   - A write whose caller has left ends before the key's next write or deletion: see AwaitTurn.
 package l2

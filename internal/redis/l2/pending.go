@@ -136,7 +136,7 @@ const maxFinds = 64
 // errNoTags means that an item's key is unknown, because the user's tag function did not return.
 var errNoTags = errors.New("nearcache: the tags function did not return")
 
-// deliver sends pending deletions, and returns one result for each. It sets the field early in due.
+// deliver sends pending deletions, and returns one result for each.
 func (p *Pending) deliver(ctx context.Context, due []deletion) []error {
 	if len(due) == 0 {
 		return nil
@@ -180,7 +180,6 @@ func (p *Pending) deliver(ctx context.Context, due []deletion) []error {
 			announced = append(announced, p.store.withNotes([]string{key}, due[i].tombstones.gone)...)
 		}
 		indexes[key] = append(indexes[key], i)
-		due[i].early = u.abandoned.before(due[i].turn, key) != nil
 	}
 	results := p.store.deleteByShard(ctx, keys, extra)
 	if len(announced) > 0 && slices.Contains(results, nil) {
@@ -192,17 +191,9 @@ func (p *Pending) deliver(ctx context.Context, due []deletion) []error {
 		}
 		for _, i := range indexes[keys[n]] {
 			if failures[i] = err; err == nil {
-				u.accepted(due[i], keys[n])
+				u.complete(due[i], false)
 			}
 		}
 	}
 	return failures
-}
-
-// accepted records that Redis has executed a pending deletion of a Redis key. An early deletion stays pending. That of a
-// tagged item is then queued under its Redis key, where a later write finds it after waiting for its turn.
-func (u *Undelivered) accepted(d deletion, key string) {
-	if !d.early || d.find != nil && u.enqueue(pendingKey{remaining: 1, turn: d.turn}, key) {
-		u.complete(d, false)
-	}
 }

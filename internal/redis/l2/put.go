@@ -1,7 +1,6 @@
 package l2
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -51,9 +50,7 @@ func (r *Store) Put(ctx context.Context, key string, data []byte, ttl time.Durat
 	set := func(ctx context.Context, redis rueidis.Client) (bool, error) {
 		return true, redis.Do(ctx, redis.B().Set().Key(key).Value(rueidis.BinaryString(data)).Px(ttl).Build()).Error()
 	}
-	_, err := r.write(ctx, keyWrite{
-		key: key, operation: "SET", bytes: len(data), overwrites: true, ordered: true, do: set, late: late,
-	})
+	_, err := r.write(ctx, keyWrite{key: key, operation: "SET", bytes: len(data), overwrites: true, do: set, late: late})
 	return err
 }
 
@@ -75,7 +72,7 @@ func (r *Store) setMany(ctx context.Context, keys []string, values []Setting) []
 
 // PutMany writes the tombstones that SourceLag needs, and then stores the values. It writes to all servers in parallel,
 // so that a failed server delays no other. It returns one result per key.
-func (r *Store) PutMany(ctx context.Context, turn Turn, keys []string, values []Setting) []error {
+func (r *Store) PutMany(ctx context.Context, keys []string, values []Setting) []error {
 	results := make([]error, len(keys))
 	_ = servers.Split(keys, r.Servers.Owners(keys), func(_ *servers.Server, indexes []int, own []string) error {
 		if err := r.Tombstones.WriteLag(ctx, own...); err != nil {
@@ -84,7 +81,7 @@ func (r *Store) PutMany(ctx context.Context, turn Turn, keys []string, values []
 			}
 			return nil
 		}
-		for n, err := range r.setManyAfter(ctx, turn, own, lists.Pick(values, indexes)) {
+		for n, err := range r.setManyAfter(ctx, own, lists.Pick(values, indexes)) {
 			results[indexes[n]] = err
 		}
 		return nil
@@ -92,18 +89,12 @@ func (r *Store) PutMany(ctx context.Context, turn Turn, keys []string, values []
 	return results
 }
 
-// setManyAfter waits for its turn and completes the pending deletions of the keys. It then calls setMany for each key
-// where both have succeeded.
-func (r *Store) setManyAfter(ctx context.Context, turn Turn, keys []string, values []Setting) []error {
-	blocked := r.AwaitTurn(ctx, turn, keys...)
-	undeleted, done := r.Pending.awaitDeletesFor(ctx, true, keys...)
-	if blocked == nil && undeleted == nil {
+// setManyAfter completes the pending deletions of the keys, and then calls setMany for each key where that has
+// succeeded.
+func (r *Store) setManyAfter(ctx context.Context, keys []string, values []Setting) []error {
+	failures, done := r.Pending.awaitDeletesFor(ctx, true, keys...)
+	if failures == nil {
 		return r.setMany(ctx, keys, values)
-	}
-	failures := make([]error, len(keys))
-	copy(failures, undeleted)
-	for i, err := range blocked {
-		failures[i] = cmp.Or(err, failures[i])
 	}
 	var ready []int
 	for i, err := range failures {
@@ -123,9 +114,7 @@ var touchScript = lua.NewScript(lua.Touch)
 // Touch sets the TTL of a value. It returns false if the key is missing or holds a marker.
 func (r *Store) Touch(ctx context.Context, key string, ttl time.Duration) (touched bool, err error) {
 	touch := script(touchScript, "+getrange +pexpire", key, ReservedPrefix, milliseconds(ttl))
-	return r.write(ctx, keyWrite{
-		key: key, operation: "EVALSHA", optional: true, ordered: true, do: touch, late: func(error) {},
-	})
+	return r.write(ctx, keyWrite{key: key, operation: "EVALSHA", optional: true, do: touch, late: func(error) {}})
 }
 
 // deniedRenewalLogGap is how often the log says that RenewGenerations lacks its permissions.

@@ -60,7 +60,6 @@ func (u *Undelivered) run(ctx context.Context, wake <-chan struct{}, ended chan<
 	for backoff := (background.Backoff{Min: firstPause}); ; {
 		last := u.IsClosing() // once Close has begun, this pass sees everything that will be queued
 		attempts = append(attempts, u.takeAttempts()...)
-		mayAwaitWrite := u.abandoned.running.Load() > 0 // a deletion that follows such a write has not stalled
 		progress, blocked, err := u.send(forAttempts(ctx, attempts))
 		u.logLoss()
 		if err != nil && ctx.Err() == nil && !u.warned && u.log.Allow(time.Second) {
@@ -73,7 +72,7 @@ func (u *Undelivered) run(ctx context.Context, wake <-chan struct{}, ended chan<
 		if u.removeMarkers(ctx) || progress {
 			backoff.Reset()
 		}
-		if err != nil || !progress && !mayAwaitWrite {
+		if err != nil || !progress {
 			for _, stalled := range attempts {
 				close(stalled)
 			}
@@ -158,7 +157,7 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 		for i, err := range r.Pending.deliver(ctx, batch) {
 			switch name := batch[i].name; {
 			case err == nil:
-				progress = progress || !batch[i].early
+				progress = true
 			case reply.IsDenied(err):
 				blocked, failure = err, err
 				u.deny(name)

@@ -79,10 +79,6 @@ var errUnsettled = errors.New("slots or primaries kept moving, so some keys may 
 // Sweep runs or resumes the deletion that w describes. done is true once every key that existed at the start has been
 // passed to w.Delete. Without w.Deadline, Sweep either finishes or returns an error.
 func (sc *Scanner) Sweep(ctx context.Context, w *Sweep) (done bool, err error) {
-	late := sc.store.Undelivered.abandoned.keysUnder(w.Prefix)
-	if err := cmp.Or(sc.store.AwaitTurn(ctx, sc.store.Turn(), late...)...); err != nil {
-		return false, err
-	}
 	survey := sc.survey(ctx, w)
 	defer func() { survey.Close(ctx) }()
 	if len(survey.Holders) == 0 {

@@ -39,7 +39,6 @@ type Undelivered struct {
 	send            func(context.Context) (progress bool, blocked, err error) // one pass over the queue
 	delivered, lost atomic.Uint64
 	closing         atomic.Bool
-	abandoned       abandonedWrites
 	log             ratelimit.Limit
 	warned          bool // the outage has been logged; only the redelivery loop uses it
 
@@ -68,10 +67,6 @@ type pendingKey struct {
 	// tombstones are those that the deletion needed when it was queued. Its cache may be closed before the delivery.
 	tombstones tombstoneTTLs
 
-	// turn selects the abandoned writes that the deletion must follow. While one of them runs, the deletion is sent,
-	// and stays pending.
-	turn Turn
-
 	// forgets means that the deletion comes from Forget. The deletion of a prefix cannot replace it, because that
 	// writes only the tombstones that this node's caches need.
 	forgets bool
@@ -98,7 +93,6 @@ func deletionWith(gone time.Duration) pendingKey {
 type pendingPrefix struct {
 	progress
 	version int             // renewed each time the prefix or one of its keys is queued again
-	turn    Turn            // see pendingKey
 	denied  time.Time       // when the ACL last denied the deletion
 	done    map[string]bool // keys that were already deleted singly, before a read or a write
 }
@@ -122,17 +116,13 @@ type deletion struct {
 	name       string
 	version    int
 	ofPrefix   bool
-	turn       Turn
-	early      bool // Pending.deliver has sent it while an earlier write was running
 	tombstones tombstoneTTLs
 	translated bool
 	find       func(context.Context) (string, error)
 }
 
 func (p *pendingKey) snapshot(name string) deletion {
-	return deletion{
-		name: name, version: p.version, turn: p.turn, tombstones: p.tombstones, translated: p.translated, find: p.find,
-	}
+	return deletion{name: name, version: p.version, tombstones: p.tombstones, translated: p.translated, find: p.find}
 }
 
 // A queueLimit bounds the keys of a queue, and the bytes of their names.
@@ -161,7 +151,7 @@ const (
 //  2. The queued DEL overtakes it on another connection.
 //  3. The SET arrives, and stores a value that may be outdated.
 func (r *Store) QueueDelete(key string) (queued bool) {
-	return r.Undelivered.enqueueDeletions(pendingKey{remaining: deletionsAfterWrite, turn: r.Turn()}, key)
+	return r.Undelivered.enqueueDeletions(pendingKey{remaining: deletionsAfterWrite}, key)
 }
 
 // QueueTranslated queues the deletion of an item that a node without this Redis has invalidated on the bus. find
@@ -173,7 +163,7 @@ func (r *Store) QueueTranslated(name string, find func(context.Context) (string,
 // QueueLookup queues the deletion of a tagged item, whose Redis key is not known yet. name identifies the item, and
 // find returns its Redis key at delivery. QueueLookup reports false if the queue is full.
 func (r *Store) QueueLookup(name string, find func(context.Context) (string, error)) (queued bool) {
-	return r.Undelivered.enqueue(pendingKey{remaining: 1, turn: r.Turn(), find: find}, name)
+	return r.Undelivered.enqueue(pendingKey{remaining: 1, find: find}, name)
 }
 
 // enqueueDeletions is enqueue for deletions. It adds the tombstones that the cache of each key needs.
@@ -226,7 +216,6 @@ func (u *Undelivered) BeginPrefix(prefix string) (version int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.addPrefix(prefix)
-	u.prefixes[prefix].turn = u.abandoned.turn()
 	return u.prefixes[prefix].version
 }
 
@@ -255,7 +244,6 @@ func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 	if p := u.keys[key]; p != nil {
 		p.version++
 		p.tombstones = p.tombstones.atLeast(pending.tombstones)
-		p.turn = max(p.turn, pending.turn)
 		p.forgets = p.forgets || pending.forgets
 		p.remaining = max(p.remaining, pending.remaining)
 		if !pending.translated { // this node has written the key too, so it must announce the key after all
@@ -263,7 +251,6 @@ func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 		}
 	} else if p := u.covering(key); p != nil && !hidesSlot && !pending.forgets {
 		p.version = u.nextVersion()
-		p.turn = max(p.turn, pending.turn)
 		lists.Put(&p.queued, tracking.Slot(key), p.version)
 		delete(p.done, key)
 	} else if len(u.keys) < u.limit.keys && u.bytes+len(key) <= u.limit.bytes {
@@ -356,7 +343,7 @@ func (u *Undelivered) due(keys ...string) (due []deletion) {
 			}
 		}
 		if p := u.covering(key); p != nil && !p.done[key] {
-			due = append(due, deletion{name: strings.Clone(key), version: p.version, turn: p.turn, ofPrefix: true})
+			due = append(due, deletion{name: strings.Clone(key), version: p.version, ofPrefix: true})
 		}
 	}
 	return due

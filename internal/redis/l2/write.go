@@ -1,7 +1,6 @@
 package l2
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/redis/rueidis"
@@ -23,7 +22,6 @@ type keyWrite struct {
 	bytes          int  // the size of the values that the command carries
 	overwrites     bool // the write is unconditional, so it can replace a pending deletion that the ACL denies
 	optional       bool // if the ACL denies this script, other writes still count as allowed: see send.OptionalScripts
-	ordered        bool // a late arrival could undo a later write, unlike that of a lease: see abandonedWrites
 	do             command
 	late           func(error) // gets the command's error, or nil, if the caller has left
 }
@@ -31,15 +29,14 @@ type keyWrite struct {
 // ownCommand is the context of a command that may outlive its caller, and so must not refer to the caller's context.
 var ownCommand = context.WithValue(context.Background(), conn.LimitedKey{}, true)
 
-// write sends a command in its turn, and after the key's pending deletions. When ctx or RemoteTimeout ends, write
-// returns an error and the command goes on. A nil reply is not an error. The caller must have called Work.Begin.
+// write sends a command after the key's pending deletions. When ctx or RemoteTimeout ends, write returns an error and
+// the command goes on. A nil reply is not an error. The caller must have called Work.Begin.
 func (r *Store) write(ctx context.Context, w keyWrite) (ok bool, err error) {
-	sender, turn := r.sender("", w.key), r.turnOf(w)
+	sender := r.sender("", w.key)
 	_, err = sender.Once(ctx, w.operation, func(ctx context.Context, redis rueidis.Client) (err error) {
 		batched := sender.BatchWrite(redis, w.bytes)
-		mayWait := r.Undelivered.Waiting.Load() > 0 || r.Undelivered.abandoned.before(turn, w.key) != nil
-		if batched == nil || mayWait {
-			ok, err = r.writeAsync(ctx, w, turn, sender.Isolating(sender.Batched(redis)))
+		if batched == nil || r.Undelivered.Waiting.Load() > 0 {
+			ok, err = r.writeAsync(ctx, w, sender.Isolating(sender.Batched(redis)))
 			return err
 		}
 		ok, err = w.do(ctx, batched)
@@ -56,14 +53,6 @@ func (r *Store) write(ctx context.Context, w keyWrite) (ok bool, err error) {
 	return ok, err
 }
 
-// turnOf returns the turn of a write that begins now. Turn 0 waits for nothing.
-func (r *Store) turnOf(w keyWrite) Turn {
-	if !w.ordered {
-		return 0
-	}
-	return r.Turn()
-}
-
 // finishBatched waits for a batched command whose caller has left. After NOSCRIPT it runs the command again, which then
 // sends the script's text.
 func finishBatched(w keyWrite, batched *send.BatchedWrite) error {
@@ -76,7 +65,7 @@ func finishBatched(w keyWrite, batched *send.BatchedWrite) error {
 
 // writeAsync sends the pending deletions and the command on another goroutine, so that the caller can leave without
 // cancelling them.
-func (r *Store) writeAsync(ctx context.Context, w keyWrite, turn Turn, redis rueidis.Client) (ok bool, err error) {
+func (r *Store) writeAsync(ctx context.Context, w keyWrite, redis rueidis.Client) (ok bool, err error) {
 	type outcome struct {
 		ok  bool
 		err error
@@ -88,10 +77,6 @@ func (r *Store) writeAsync(ctx context.Context, w keyWrite, turn Turn, redis rue
 	ended := make(chan outcome, 1)
 	background.Go(func() {
 		var o outcome
-		if o.err = cmp.Or(r.AwaitTurn(context.Background(), turn, w.key)...); o.err != nil {
-			ended <- o
-			return
-		}
 		failures, done := r.Pending.awaitDeletesFor(detached, w.overwrites, w.key)
 		if o.err = reply.FirstError(failures...); o.err == nil {
 			o.ok, o.err = w.do(detached, redis) // no deadline: rueidis's ConnWriteTimeout limits the wait
@@ -112,14 +97,9 @@ func (r *Store) writeAsync(ctx context.Context, w keyWrite, turn Turn, redis rue
 //  2. A node fetches the old value, and caches it.
 //  3. Redis executes the command. Without a push, as with RequireBus, the old value stays cached.
 func (r *Store) abandon(ctx context.Context, w keyWrite, wait func() error) error {
-	ended := make(chan struct{})
-	if w.ordered {
-		r.Abandon([]string{w.key}, ended)
-	}
 	r.Work.More()
 	go func() {
 		defer r.Work.End()
-		defer close(ended) // not before late, whose deletion would remove a later write
 		w.late(wait())
 		r.evictUnpushed(w.key)
 		r.announceLater(w.key)

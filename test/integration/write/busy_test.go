@@ -41,7 +41,7 @@ func idleAndBusy(t *testing.T, test func(*testing.T, *Memory, *nearcache.Cache[s
 func wantStored(t *testing.T, server Redis, want string) {
 	t.Helper()
 	if got, _ := Stored(t, server, Prefix+"k"); got != want {
-		t.Errorf("Redis holds %.20q, want %q", got, want)
+		t.Errorf("Redis holds %q, want %q", got, want)
 	}
 }
 
