@@ -26,7 +26,7 @@ func full(s *telemetry.Snapshot) {
 		Verification: telemetry.Verification{Enabled: true, Coherent: 300, Wrong: 100, Unresolved: 41, Skipped: 42},
 
 		Unstored: 43, Undecodable: 44, FailSafe: 45, Abandoned: 53, Stuck: 54, Queued: 55, Oversized: 59,
-		Shed: 64,
+		Shed:   64,
 		Shadow: telemetry.Shadow{Enabled: true, Same: 46, Different: 47, Unresolved: 48, Skipped: 49},
 	})
 	s.Refusals = append(s.Refusals, telemetry.Refusal{Server: telemetry.Server{Address: "127.0.0.1", Port: 6379}, Reason: "memory", Operation: "write"})
