@@ -373,6 +373,9 @@ func checkRefresh(h *history, r *read) string {
 	if h.config.RequestScoped && r.keys > 0 { // a batch makes only one refresh inside its call
 		return ""
 	}
+	if h.config.RequestScoped && (r.left || r.expired()) && r.took() <= h.margin() { // it has left before the loader could begin
+		return ""
+	}
 	var life lifetime
 	l := h.loadOf(r)
 	if l != nil {

@@ -619,6 +619,10 @@ var nearMisses = []struct {
 		repeated(60*ms, "SoftTimeout", "RequestScoped"),
 		failRead(1),
 	}},
+	{"RequestScoped, with time left", "due items are refreshed", cacheReader, mutant{
+		scenario{steps: []step{{do: getItem, repeat: 1, every: 100 * ms}, {after: 1600 * ms, do: getItem, deadline: 100 * ms}}},
+		func(h *history, _ []*read) { h.config.RequestScoped, h.config.RefreshAhead = true, 0.5 },
+	}},
 	{"RequestScoped, with a single hit", "due items are refreshed", cacheReader, mutant{
 		scenario{steps: []step{{do: getItem, repeat: 1, every: 100 * ms}, {after: 1600 * ms, do: getItem}}},
 		func(h *history, _ []*read) { h.config.RequestScoped, h.config.RefreshAhead = true, 0.5 },

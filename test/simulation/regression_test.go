@@ -644,6 +644,9 @@ var regressions = map[string]scenario{
 		{after: 2200 * ms, do: failSource, lasts: 300 * ms},
 		{do: get},
 	}},
+	"a scoped read has no time for its refresh": {options: []string{"StaleWhileRevalidate", "RequestScoped"}, steps: []step{
+		{do: getItem}, {after: 2200 * ms, do: getItem, deadline: ms},
+	}},
 	"a batch does not outrun a pending deletion": {options: []string{"LoadMany", "uneven source", "SourceLag"}, steps: []step{
 		{do: getMany, keys: 3},
 		{after: 60 * ms, do: cut, lasts: 50 * ms},
