@@ -214,8 +214,8 @@ func (c *client) Forget(ctx context.Context, keys ...string) error {
 	return err
 }
 
-// warnOfUnopenedTagged warns if Redis lists the tags of an item that Forget could not erase, because this client has not
-// opened its Tagged cache. That cache's prefix is unknown, so the check tries the likely ones.
+// warnOfUnopenedTagged warns if Redis lists the tags of an item that Forget could not erase, because this client has
+// not opened its Tagged cache. That cache's prefix is unknown, so the check tries the likely ones.
 func (c *client) warnOfUnopenedTagged(ctx context.Context, keys []string) {
 	open := lists.Set(lists.Map(c.taggedCaches(), (*tagged).prefix))
 	var registries []string
@@ -238,9 +238,10 @@ func (c *client) likelyPrefixes(key string) []string {
 	const mostColons = 4
 	prefixes := lists.Filter(c.options.Prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 	parts := strings.SplitAfterN(key, ":", mostColons+1)
-	var prefix string
+	end := 0
 	for _, part := range parts[:len(parts)-1] {
-		prefix += part
+		end += len(part)
+		prefix := key[:end]
 		allowed := len(c.options.Prefixes) == 0 || lists.UnderOneOf(prefix, c.options.Prefixes)
 		if allowed && !slices.Contains(prefixes, prefix) {
 			prefixes = append(prefixes, prefix)
