@@ -81,7 +81,8 @@ func (s *shedder) untilOverdue(c *runningCall) time.Duration {
 // succeeded adapts the usual time to a successful call. For advise, see End.
 func (s *shedder) succeeded(c *runningCall) (advise bool) {
 	s.Latest = max(localcache.Now().Sub(c.began), time.Nanosecond)
-	if s.Usual > 0 && s.untilOverdue(c) <= 0 { // the call may have waited in a queue, so it must not raise the usual time
+	// An overdue call may have waited in a queue, so it must not raise the usual time.
+	if s.Usual > 0 && s.untilOverdue(c) <= 0 {
 		advise = c.wasOrphan && s.Shed > 0 && !s.advised
 		s.advised = s.advised || advise
 		return advise
