@@ -255,6 +255,9 @@ var nearMisses = []struct {
 	{"NoMarkers, and a fetch after another node's store", "one load per key", cacheReader, mutant{
 		scenario{[]string{"NoMarkers"}, []step{{do: get, node: 1}, {after: 100 * ms, do: get}}}, loadAgain(1),
 	}},
+	{"NoMarkers, and a batch that has ended", "one load per key", cacheReader, mutant{
+		scenario{[]string{"NoMarkers"}, []step{{do: getMany, keys: 2}, {after: 100 * ms, do: get}}}, loadAgain(1),
+	}},
 	{"NoMarkers, and a fetch after its node's store", "one load per key", cacheReader, mutant{
 		repeated(100*ms, "NoMarkers"), loadAgain(1),
 	}},

@@ -647,6 +647,12 @@ var regressions = map[string]scenario{
 	"a scoped read has no time for its refresh": {options: []string{"StaleWhileRevalidate", "RequestScoped"}, steps: []step{
 		{do: getItem}, {after: 2200 * ms, do: getItem, deadline: ms},
 	}},
+	"NoMarkers, and a key that is taken from a batch's queue": {options: []string{"LoadTimeout 2s", "NoMarkers", "RequestScoped"}, steps: []step{
+		{do: crawlSource, lasts: 3000 * ms},
+		{after: ms, do: getMany, keys: 3},
+		{after: 10 * ms, do: getItem, node: 1, key: 2},
+		{after: 1100 * ms, do: getItem, key: 2},
+	}},
 	"a batch does not outrun a pending deletion": {options: []string{"LoadMany", "uneven source", "SourceLag"}, steps: []step{
 		{do: getMany, keys: 3},
 		{after: 60 * ms, do: cut, lasts: 50 * ms},
