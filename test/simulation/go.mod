@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/go-nearcache/nearcache => ../..
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261230085733-261f7656b88d
+	github.com/go-nearcache/nearcache v0.0.0-20261230222456-8e57e424c262
 	go.opentelemetry.io/otel/trace v1.47.0
 	pgregory.net/rapid v1.3.0
 )
