@@ -147,62 +147,63 @@ func TestLoadManyThatFailsAltogether(t *testing.T) {
 
 // Of two nodes that want overlapping keys, each key is loaded by one.
 func TestLoadManyOnceInTheFleet(t *testing.T) {
-	t.Parallel()
-	const nodes, keys = 3, 600
-	server := redistest.Start(t, redistest.Config{})
-	var mu sync.Mutex
-	loads := make(map[string]int)
-	var longest atomic.Int64
-	all := make([]string, keys)
-	for i := range all {
-		all[i] = fmt.Sprint(i)
-	}
-	var working sync.WaitGroup
-	for node := range nodes {
-		cache := NewCache(t, Open(t, OptionsFor(server)), nearcache.Config[string]{
-			Codec: nearcache.String(), LoadTimeout: Patience,
-			LoadMany: func(_ context.Context, keys []string) (map[string]string, error) {
-				longest.Store(max(longest.Load(), int64(len(keys))))
-				values := make(map[string]string)
-				mu.Lock()
-				defer mu.Unlock()
-				for _, key := range keys {
-					loads[key]++
-					values[key] = "of " + key
-				}
-				return values, nil
-			},
-		})
-		for reader := range 3 {
-			working.Go(func() {
-				mine := slices.Clone(all)
-				if (node+reader)%2 == 0 {
-					slices.Reverse(mine)
-				}
-				items, err := cache.GetMany(Bounded(t), mine)
-				if err != nil || len(items) != keys {
-					t.Errorf("%d items, %v", len(items), err)
-				}
-				for key, value := range items {
-					if value != "of "+key {
-						t.Errorf("%q under %q", value, key)
+	Virtual(t, func(t *testing.T) {
+		const nodes, keys = 3, 600
+		server := StartRedis(t)
+		var mu sync.Mutex
+		loads := make(map[string]int)
+		var longest atomic.Int64
+		all := make([]string, keys)
+		for i := range all {
+			all[i] = fmt.Sprint(i)
+		}
+		var working sync.WaitGroup
+		for node := range nodes {
+			cache := NewCache(t, Open(t, OptionsFor(server)), nearcache.Config[string]{
+				Codec: nearcache.String(), LoadTimeout: Patience,
+				LoadMany: func(_ context.Context, keys []string) (map[string]string, error) {
+					longest.Store(max(longest.Load(), int64(len(keys))))
+					values := make(map[string]string)
+					mu.Lock()
+					defer mu.Unlock()
+					for _, key := range keys {
+						loads[key]++
+						values[key] = "of " + key
 					}
-				}
+					return values, nil
+				},
 			})
+			for reader := range 3 {
+				working.Go(func() {
+					mine := slices.Clone(all)
+					if (node+reader)%2 == 0 {
+						slices.Reverse(mine)
+					}
+					items, err := cache.GetMany(Bounded(t), mine)
+					if err != nil || len(items) != keys {
+						t.Errorf("%d items, %v", len(items), err)
+					}
+					for key, value := range items {
+						if value != "of "+key {
+							t.Errorf("%q under %q", value, key)
+						}
+					}
+				})
+			}
 		}
-	}
-	working.Wait()
-	if len(loads) != keys {
-		t.Errorf("%d keys were loaded", len(loads))
-	}
-	for key, n := range loads {
-		if n != 1 {
-			t.Errorf("%q was loaded %d times", key, n)
+		working.Wait()
+		if len(loads) != keys {
+			t.Errorf("%d keys were loaded", len(loads))
 		}
-	}
-	if longest.Load() > 500 {
-		t.Errorf("LoadMany was asked for %d keys at once", longest.Load())
-	}
+		for key, n := range loads {
+			if n != 1 {
+				t.Errorf("%q was loaded %d times", key, n)
+			}
+		}
+		if longest.Load() > 500 {
+			t.Errorf("LoadMany was asked for %d keys at once", longest.Load())
+		}
+	})
 }
 
 // Who writes a key while it is loaded ends its lease, and no other.

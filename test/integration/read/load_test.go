@@ -37,79 +37,81 @@ func TestLoadOnceForAllReadersOfAProcess(t *testing.T) {
 }
 
 func TestLoadOnceForAllReadersOfAFleet(t *testing.T) {
-	t.Parallel()
-	const nodes, readers = 10, 50
-	server := redistest.Start(t, redistest.Config{})
-	stop := NewCheckpoint(t)
-	stop.Arm()
-	var loads atomic.Int64
-	var clients []*nearcache.Client
-	var working sync.WaitGroup
-	for range nodes {
-		client := Open(t, OptionsFor(server))
-		clients = append(clients, client)
-		cache := NewCache(t, client, nearcache.Config[string]{
-			Codec:       nearcache.String(),
-			LoadTimeout: Patience,
-			Load: func(context.Context, string) (string, error) {
-				loads.Add(1)
-				stop.Pass()
-				return "loaded", nil
-			},
-		})
-		for range readers {
-			working.Go(func() {
-				if value, err := cache.Get(Bounded(t), "k"); value != "loaded" || err != nil {
-					t.Errorf("%q, %v", value, err)
-				}
+	Virtual(t, func(t *testing.T) {
+		const nodes, readers = 10, 50
+		server := StartRedis(t)
+		stop := NewCheckpoint(t)
+		stop.Arm()
+		var loads atomic.Int64
+		var clients []*nearcache.Client
+		var working sync.WaitGroup
+		for range nodes {
+			client := Open(t, OptionsFor(server))
+			clients = append(clients, client)
+			cache := NewCache(t, client, nearcache.Config[string]{
+				Codec:       nearcache.String(),
+				LoadTimeout: Patience,
+				Load: func(context.Context, string) (string, error) {
+					loads.Add(1)
+					stop.Pass()
+					return "loaded", nil
+				},
 			})
+			for range readers {
+				working.Go(func() {
+					if value, err := cache.Get(Bounded(t), "k"); value != "loaded" || err != nil {
+						t.Errorf("%q, %v", value, err)
+					}
+				})
+			}
 		}
-	}
-	for _, client := range clients {
-		Eventually(t, "all readers wait", func() bool { return StatsOf(client).LocalMisses == readers })
-	}
-	stop.Release()
-	working.Wait()
-	if n := loads.Load(); n != 1 {
-		t.Errorf("%d loads for %d readers on %d nodes", n, nodes*readers, nodes)
-	}
+		for _, client := range clients {
+			Eventually(t, "all readers wait", func() bool { return StatsOf(client).LocalMisses == readers })
+		}
+		stop.Release()
+		working.Wait()
+		if n := loads.Load(); n != 1 {
+			t.Errorf("%d loads for %d readers on %d nodes", n, nodes*readers, nodes)
+		}
+	})
 }
 
 // Two nodes find nothing, and then both want the lease.
 func TestLoadOnceForNodesThatComeTogether(t *testing.T) {
-	t.Parallel()
-	server := redistest.Start(t, redistest.Config{})
-	proxy := StartProxy(t, server)
-	var loads atomic.Int64
-	var caches []*nearcache.Cache[string]
-	for range 2 {
-		caches = append(caches, StringCache(t, Open(t, OptionsFor(proxy)), func(context.Context, string) (string, error) {
-			return fmt.Sprint("load ", loads.Add(1)), nil
-		}))
-	}
-	both := make(chan struct{})
-	var arrived atomic.Int64
-	proxy.SetIntercept(func(args []string) ([]string, bool) {
-		if (Request{Args: args}).Is("SET", Prefix+"k") {
-			if arrived.Add(1) == 2 {
-				close(both)
+	Virtual(t, func(t *testing.T) {
+		server := StartRedis(t)
+		proxy := StartProxy(t, server)
+		var loads atomic.Int64
+		var caches []*nearcache.Cache[string]
+		for range 2 {
+			caches = append(caches, StringCache(t, Open(t, OptionsFor(proxy)), func(context.Context, string) (string, error) {
+				return fmt.Sprint("load ", loads.Add(1)), nil
+			}))
+		}
+		both := make(chan struct{})
+		var arrived atomic.Int64
+		proxy.SetIntercept(func(args []string) ([]string, bool) {
+			if (Request{Args: args}).Is("SET", Prefix+"k") {
+				if arrived.Add(1) == 2 {
+					close(both)
+				}
+				select {
+				case <-both:
+				case <-t.Context().Done():
+				}
 			}
-			select {
-			case <-both:
-			case <-t.Context().Done():
+			return args, true
+		})
+		first, second := Reading(Bounded(t), caches[0], "k"), Reading(Bounded(t), caches[1], "k")
+		for _, answers := range []<-chan Answer{first, second} {
+			if a := Receive(t, "a read ends", answers); a.Value != "load 1" || a.Err != nil {
+				t.Errorf("%+v", a)
 			}
 		}
-		return args, true
+		if n := loads.Load(); n != 1 {
+			t.Errorf("%d loads", n)
+		}
 	})
-	first, second := Reading(Bounded(t), caches[0], "k"), Reading(Bounded(t), caches[1], "k")
-	for _, answers := range []<-chan Answer{first, second} {
-		if a := Receive(t, "a read ends", answers); a.Value != "load 1" || a.Err != nil {
-			t.Errorf("%+v", a)
-		}
-	}
-	if n := loads.Load(); n != 1 {
-		t.Errorf("%d loads", n)
-	}
 }
 
 // The readers of another node are woken by the push, whoever it was that ended the lease.
@@ -147,8 +149,7 @@ func TestLoadWaitsForAnotherNodesLease(t *testing.T) {
 		}
 	})
 
-	t.Run("until anybody writes the key", func(t *testing.T) {
-		t.Parallel()
+	RunVirtual(t, "until anybody writes the key", func(t *testing.T) {
 		server, stop, holder, waiter, waiting, _ := start(t)
 		first := Reading(t.Context(), holder, "k")
 		Receive(t, "the loader runs", stop.Reached)
@@ -167,8 +168,7 @@ func TestLoadWaitsForAnotherNodesLease(t *testing.T) {
 		}
 	})
 
-	t.Run("until it is deleted", func(t *testing.T) {
-		t.Parallel()
+	RunVirtual(t, "until it is deleted", func(t *testing.T) {
 		server, stop, holder, waiter, waiting, loads := start(t)
 		first := Reading(t.Context(), holder, "k")
 		Receive(t, "the loader runs", stop.Reached)
@@ -182,8 +182,7 @@ func TestLoadWaitsForAnotherNodesLease(t *testing.T) {
 		Receive(t, "the load ends", first)
 	})
 
-	t.Run("without a link", func(t *testing.T) {
-		t.Parallel()
+	RunVirtual(t, "without a link", func(t *testing.T) {
 		server := StartRedis(t)
 		proxy := StartProxy(t, server)
 		stop := NewCheckpoint(t)
