@@ -266,7 +266,11 @@ func (h *history) returnedBeforeStore(r *read) string {
 			return other != l && other.overlaps(r.began.at-h.margin(), r.ended.at)
 		})
 	leased := !meetsOthers && !h.mayBeExtra(l, r.item) && h.calm(r.began.at, r.ended.at)
-	sendsNothing := h.unmarked(l.node) && !h.storable(l, r.item) // there is no lease to release
+	// With NoMarkers there is no lease to release, and any write through the loading node prevents the store.
+	touchedMeanwhile := slices.ContainsFunc(h.touches(r.item), func(c *call) bool {
+		return c.node == l.node && c.overlaps(r.began.at, r.ended.at)
+	})
+	sendsNothing := h.unmarked(l.node) && (touchedMeanwhile || !h.storable(l, r.item))
 	if leased && !sendsNothing && r.ended.at < l.ended.at+2*h.latency {
 		return "it returned before Redis had stored that"
 	}

@@ -248,6 +248,10 @@ var nearMisses = []struct {
 	{"NoMarkers, and a value to store", "a loaded value is not withheld", cacheReader, mutant{
 		repeated(60*ms, "NoMarkers"), func(h *history, reads []*read) { reads[0].ended.at = h.loads[0].ended.at },
 	}},
+	{"NoMarkers, and a Touch on another node", "a loaded value is not withheld", cacheReader, mutant{
+		scenario{[]string{"NoMarkers"}, []step{{do: getItem}, {after: ms, do: touch, node: 1}}},
+		func(h *history, reads []*read) { reads[0].ended.at = h.loads[0].ended.at },
+	}},
 	{"a lease to release, beside NoMarkers", "a loaded value is not withheld", cacheReader, mutant{
 		scenario{[]string{"NoMarkers beside markers", "MaxValueBytes"}, []step{{do: get, node: 1, key: largeKey}}},
 		func(h *history, _ []*read) { h.items[item{key: largeKey}].reads[0].ended.at = h.loads[0].ended.at },

@@ -653,6 +653,7 @@ var regressions = map[string]scenario{
 		{after: 10 * ms, do: getItem, node: 1, key: 2},
 		{after: 1100 * ms, do: getItem, key: 2},
 	}},
+	"NoMarkers, and a Touch during the load": {options: []string{"NoMarkers"}, steps: []step{{do: getItem}, {after: ms, do: touch}}},
 	"a batch does not outrun a pending deletion": {options: []string{"LoadMany", "uneven source", "SourceLag"}, steps: []step{
 		{do: getMany, keys: 3},
 		{after: 60 * ms, do: cut, lasts: 50 * ms},
