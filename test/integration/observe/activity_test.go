@@ -1,6 +1,7 @@
 package observe_test
 
 import (
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -46,21 +47,31 @@ func TestInspectHandlerFindsTheCache(t *testing.T) {
 	}
 }
 
-func TestSamplingOutlastsTheWriteTimeout(t *testing.T) {
-	t.Parallel()
-	client := Open(t, OptionsFor(StartRedis(t)))
-	service := httptest.NewUnstartedServer(nearcache.InspectHandler(client))
-	service.Config.WriteTimeout = 100 * time.Millisecond
-	service.Start()
-	defer service.Close()
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, service.URL+"?top=1&for=200ms", nil)
-	Check(t, err)
-	response, err := service.Client().Do(request)
-	Check(t, err)
-	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
-		t.Error(response.Status)
+// A timedResponse has a write deadline, as the responses of an http.Server with a WriteTimeout have. A deadline that
+// has passed cannot be extended.
+type timedResponse struct {
+	*httptest.ResponseRecorder
+	deadline time.Time
+}
+
+func (r *timedResponse) SetWriteDeadline(deadline time.Time) error {
+	if r.deadline.IsZero() || time.Now().Before(r.deadline) {
+		r.deadline = deadline
 	}
+	return nil
+}
+
+func TestSamplingOutlastsTheWriteTimeout(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		handler := nearcache.InspectHandler(Open(t, OptionsFor(StartRedis(t))))
+		service := &http.Server{WriteTimeout: 100 * time.Millisecond}
+		ctx := context.WithValue(t.Context(), http.ServerContextKey, service)
+		response := &timedResponse{httptest.NewRecorder(), time.Now().Add(service.WriteTimeout)}
+		handler.ServeHTTP(response, httptest.NewRequestWithContext(ctx, http.MethodGet, "/?top=1&for=200ms", nil))
+		if left := time.Until(response.deadline); response.Code != http.StatusOK || left <= 0 {
+			t.Errorf("the status is %d, and the write deadline is %v away", response.Code, left)
+		}
+	})
 }
 
 func TestSamplingCountsTheEvictionsOfADropInClient(t *testing.T) {
