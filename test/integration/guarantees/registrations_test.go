@@ -334,7 +334,9 @@ func TestKeyTrackingForgetsDepartedReadersOfTags(t *testing.T) {
 		proxy := StartProxy(t, server)
 		node, tagged := open(t, proxy.Addr())
 		WantTagged(t, tagged, "a/1", "v")
-		time.Sleep(time.Hour + time.Second)
+		time.Sleep(time.Second)
+		WantTagged(t, tagged, "a/1", "v") // the first read's own invalidations may have kept the generations out of L1
+		time.Sleep(time.Hour)
 		(&Network{Proxy: proxy, Client: node}).Relink(t)
 		wantRegistrations(t, server, 0)
 	})
