@@ -111,17 +111,17 @@ type Event struct {
 // An EventKind says what an event does.
 type EventKind int
 
-// These are the kinds of events. Only fixed scenarios use the last two.
+// These are the kinds of events. Only fixed scenarios use RedisOutage and LateTracking.
 const (
 	NoEvent      EventKind = iota
 	SlowSource             // queries that begin during the event take Factor times as long
 	RedisPause             // Redis executes no command, and catches up afterwards
 	KilledNode             // node 0 dies for good, and later requests go to the other nodes
+	RedisOutage            // Redis resets and refuses connections, and keeps its data
+	LateTracking           // each round trip on a tracking connection takes Delay longer
 	LockedTable            // the queries for the SickKeys hang, and those keys have their own cache
 	HungTenant             // the queries for the SickKeys hang
 	SickNode               // node 0 gets no connection to the source
-	RedisOutage            // Redis resets and refuses connections, and keeps its data
-	LateTracking           // each round trip on a tracking connection takes Delay longer
 )
 
 // Covers reports whether the event is of this kind and in force at that time.
