@@ -187,9 +187,9 @@ func info(c *connection, _ []string) any {
 	s := c.server
 	return fmt.Sprintf("# Server\r\nredis_version:%s\r\nredis_mode:standalone\r\nrun_id:%s\r\nserver_time_usec:%d\r\n\r\n"+
 		"# Persistence\r\nrdb_changes_since_last_save:%d\r\nrdb_last_save_time:%d\r\nrdb_saves:0\r\n\r\n"+
-		"# Stats\r\nexpired_keys:%d\r\nevicted_keys:%d\r\n\r\n"+
-		"# Replication\r\nrole:master\r\nconnected_slaves:0\r\nmaster_replid:%[2]s\r\nmaster_repl_offset:0\r\n",
-		version, s.run, time.Now().UnixMicro(), s.changes, s.started.Unix(), s.expired, s.evicted) + s.memoryInfo()
+		"# Stats\r\nexpired_keys:%d\r\nevicted_keys:%d\r\n\r\n",
+		version, s.run, time.Now().UnixMicro(), s.changes, s.started.Unix(), s.expired, s.evicted) +
+		s.replication.info() + s.memoryInfo()
 }
 
 func get(c *connection, args []string) any {

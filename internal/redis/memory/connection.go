@@ -13,6 +13,7 @@ type connection struct {
 	id     int
 	wire   *wire
 
+	severed  bool // the server has restarted, so commands that were already received are lost
 	quitting bool
 	protocol int
 	database int
@@ -52,6 +53,9 @@ func (c *connection) serve() {
 func (c *connection) answer(command []string) {
 	c.server.mu.Lock()
 	defer c.server.mu.Unlock()
+	if c.severed {
+		return
+	}
 	c.answering = true
 	c.send(c.execute(command))
 	for _, p := range c.ownPushes {

@@ -60,6 +60,7 @@ func (s *Server) set(p place, value string, ends int64) {
 	s.setEnd(i, ends)
 	s.charge(i)
 	s.changes++
+	s.replication.advance()
 	s.changed(p.key)
 	s.makeRoom(i)
 }
@@ -94,6 +95,7 @@ func (s *Server) drop(i *item) {
 	s.slots[last], s.slots = nil, s.slots[:last]
 	delete(s.keys, i.place)
 	s.changes++
+	s.replication.advance()
 	if len(s.keys) < s.mostKeys/2 {
 		s.shrinkIndexes()
 	}

@@ -17,11 +17,12 @@ import (
 
 // A Server is an in-memory Redis. Its methods may be called from any goroutine.
 type Server struct {
-	run     string // run_id in INFO, by which clients detect a restart
-	started time.Time
 	running sync.WaitGroup
 
 	mu            sync.Mutex
+	run           string // run_id in INFO, by which clients detect a restart
+	started       time.Time
+	replication   replication
 	keys          map[place]*item
 	slots         []*item        // all items; the cursor of SCAN is an index into it
 	mostKeys      int            // the peak of len(keys) since the last shrinkIndexes
@@ -52,7 +53,8 @@ type Server struct {
 // New returns an empty server.
 func New() *Server {
 	return &Server{
-		run: rand.Text(), started: time.Now(), tracked: make(trackingTable), kept: make(map[string]int),
+		run: rand.Text(), started: time.Now(), replication: replication{id: rand.Text()},
+		tracked: make(trackingTable), kept: make(map[string]int),
 		keys: make(map[place]*item), connections: make(map[*connection]struct{}), scripts: make(map[string]script),
 	}
 }
@@ -91,11 +93,11 @@ func (s *Server) Evict(key string) {
 	}
 }
 
-// NewRun gives the server another run ID, as a restart does.
+// NewRun gives the server another run ID and replication ID, as a restart does. It keeps its data and its connections.
 func (s *Server) NewRun() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.run = rand.Text()
+	s.run, s.replication = rand.Text(), replication{id: rand.Text()}
 }
 
 // SetLoading makes the server behave like a Redis that loads its data after a restart. It accepts connections and
