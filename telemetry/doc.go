@@ -1,6 +1,6 @@
 // Package telemetry reports a nearcache client's metrics and spans to OpenTelemetry, and propagates the trace context
-// in bus messages. The library's other packages call it. A program only passes its providers in the client's options,
-// or sets the global providers. The manual says what a good value of each metric is:
+// in bus messages. It does not work alone: the library's other packages call it. A program only passes its providers in
+// the client's options, or sets the global providers. The manual says what a good value of each metric is:
 // https://github.com/go-nearcache/nearcache/blob/main/docs/observability.md#metrics.
 //
 // # Guarantees

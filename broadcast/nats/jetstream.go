@@ -33,6 +33,9 @@ type stored struct {
 //
 // The transport connects on first use, so NewJetStream succeeds while the servers are unavailable.
 //
+// A cluster should run NATS 2.12 or later. An older one may place a new consumer on a server that is down, so nodes
+// start slowly until that server returns.
+//
 // The names below are those of the default prefix and stream. The stream must own the subjects
 // "nearcache.bus.stream.>", or copy them from another stream as a mirror or through sources. The transport rejects a
 // stream with no_ack, with a subject_transform of those subjects, or with work-queue retention.

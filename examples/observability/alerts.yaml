@@ -17,7 +17,7 @@ groups:
             store them.
           action: >-
             {{ if eq $labels.nearcache_reason "memory" }}Redis is full (OOM) and evicts nothing. Raise maxmemory, or set maxmemory-policy to
-            allkeys-lru; redis-cli --bigkeys shows who fills it.
+            volatile-lru; redis-cli --bigkeys shows who fills it.
             {{ else if eq $labels.nearcache_reason "rights" }}The user of Redis lacks an ACL permission (NOPERM): ACL LOG on the server names the command or the
             key, and ACL SETUSER grants it.
             {{ else if eq $labels.nearcache_reason "credentials" }}The password is no longer valid, or the user is gone (WRONGPASS, NOAUTH). Give the
@@ -275,7 +275,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize }} pending invalidations"
           description: >-
-            The queue is half full. When it overflows, a cache with a loader is swept, and other caches lose
+            The queue holds up to 500,000 keys or 64 MiB. Beyond that, every cache loses
             invalidations. This alert also fires beside that of an outage.
           action: >-
             Restore Redis or the broker, and pause bulk writers. Keep the process running, because the queue is in its
@@ -288,8 +288,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has dropped {{ $value | humanize }} pending invalidations"
           description: >-
-            The queue was full, and the cache has no loader. Other nodes may read overwritten values until their TTL
-            ends.
+            The queue was full. Nodes may read old values until their TTL ends.
           action: >-
             The log has the prefix, under "nearcache: an invalidation is lost". Write those items again, or delete them, once Redis is back.
 
