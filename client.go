@@ -217,7 +217,7 @@ func (c *client) SetBypass(ctx context.Context, cache string, b Bypass) error {
 	case c.node.Closed():
 		return ErrClosed
 	case b&^bypassAll != 0:
-		return fmt.Errorf("nearcache: SetBypass: %v: use the constants that start with Bypass", b)
+		return fmt.Errorf("nearcache: SetBypass: %v: combine only BypassL1, BypassRedis and NoStore", b)
 	}
 	return c.node.SetBypass(ctx, strings.Clone(cache), uint8(b))
 }

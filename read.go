@@ -267,15 +267,15 @@ const (
 	// value that the node would first have to check in Redis for a missed deletion. Without a loader, a miss in L1
 	// fails with ErrUnavailable. On a client without Redis the read also stores nothing.
 	BypassRedis
-	// BypassStores is NoStore.
-	//
-	// Deprecated: use NoStore.
-	BypassStores
-
 	// NoStore reads from L1, Redis or the loader, in this order, and stores the result nowhere. The read takes no lease
 	// and starts no refresh. It calls the loader for itself, even while another load of the key runs. Use it for tools
 	// and batch jobs that should not fill the caches, and for processes that must not write.
-	NoStore = BypassStores
+	NoStore
+
+	// BypassStores is NoStore.
+	//
+	// Deprecated: use NoStore.
+	BypassStores = NoStore
 
 	bypassAll = Bypass(readthrough.Bypass)
 )

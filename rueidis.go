@@ -224,6 +224,8 @@ func (d dropInMember) stats() (_ CacheStats, shadows bool) {
 // When a connection breaks, its entries stop being served at once. [Client.Rueidis] adds what is missing here: a
 // staleness bound while a connection is half open, read-your-writes, and reads that survive their first caller.
 // Clients of different servers may share the stores. All methods may be called from any goroutine.
+//
+// Deprecated: use [NewRueidis] or [Client.Rueidis]. These stores have no staleness bound.
 type CacheStores struct{ core storesCore }
 
 // storesCore hides rueidisclient.Stores, so that the user's package need not compile the generic types inside it: see
@@ -241,6 +243,8 @@ func (s cacheStores) Close()                  { s.Local.Close() }
 
 // NewCacheStores makes the L1 of the stores. maxBytes is their common budget, like Options.MaxBytes, and 0 means its
 // default. It fails if maxBytes is invalid.
+//
+// Deprecated: use [NewRueidis] or [Client.Rueidis]. These stores have no staleness bound.
 func NewCacheStores(maxBytes int64) (*CacheStores, error) {
 	stores, err := rueidisclient.NewStores(rueidisName, cmp.Or(maxBytes, DefaultMaxBytes))
 	if err != nil {

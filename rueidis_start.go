@@ -21,8 +21,7 @@ import (
 
 // NewRueidis is rueidis.NewClient with L1 in place of rueidis's own cache: see [Client.Rueidis]. prefixes is
 // Options.Prefixes, where "user:*" means "user:". All other options have their defaults: see [NewRueidisWithOptions].
-// [FromRueidis] returns the Client behind the result. To keep rueidis's own tracking and gain only one memory budget,
-// use [CacheStores] instead.
+// [FromRueidis] returns the Client behind the result.
 //
 // # Fields of the option
 //
@@ -62,7 +61,7 @@ import (
 //   - A hit does not return its command to rueidis's pool. Pin a frequent command to avoid the allocation.
 //   - Outside a cluster and Sentinel, subscriptions share one further connection, so that their handlers can read. Up
 //     to 1,024 messages or 1 MiB wait in memory while a handler works on the previous messages.
-//   - With a version of rueidis that nearcache does not know, DoCache and CacheStores cache nothing, and
+//   - With a version of rueidis that nearcache does not know, DoCache caches nothing, and
 //     OnInvalidations gets nil for each change. Typed caches and package goredis still hit. Health.Reason reports the
 //     version once the program has this client.
 //
