@@ -157,7 +157,7 @@ func (c *cache) open(client *client, config erasedConfig, role tagRole) error {
 	m.entry.Typed = m
 	err := n.Caches.Register(&m.entry, func() {
 		n.Local.Reserve(emptyCacheBytes)
-		m.Pipeline = newPipeline(client, config, keys, m.absence)
+		m.Pipeline = newPipeline(client, config, keys, m)
 		m.attach(client, config, role)
 		*c = cache{reads: m.Pipeline, writes: m.newWriter(client, config, role), member: m}
 	})
@@ -175,17 +175,17 @@ func (c *cache) open(client *client, config erasedConfig, role tagRole) error {
 }
 
 // newPipeline makes the read path of a cache.
-func newPipeline(client *client, config erasedConfig, keys keycodec.Space, notFound *absence) *readthrough.Pipeline {
+func newPipeline(client *client, config erasedConfig, keys keycodec.Space, m *member) *readthrough.Pipeline {
 	n := client.node
 	return readthrough.New(readthrough.Config{
 		Node:               n,
 		Scope:              n.NewScope(config.Name),
 		Keys:               keys,
 		Describe:           describeFailure,
-		Errors:             notFound,
+		Errors:             m.absence,
 		Values:             config.values,
 		Codec:              codecOf(config, keys, client.options),
-		Expiry:             config.expiry(keys),
+		Expiry:             config.expiry(m),
 		Load:               config.loader,
 		LoadMany:           config.safeLoadMany(),
 		LoadTimeout:        config.LoadTimeout,

@@ -11,7 +11,6 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
-	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
@@ -196,8 +195,9 @@ func callSource(
 	return errs.Timeout{Function: function, Option: "LoadTimeout", Limit: timeout}.Explain(ctx, err)
 }
 
+// safeEntry adapts Config.Entry, or returns nil without one. The adapter also warns of a TTL without a unit.
 func safeEntry(
-	keys keycodec.Space, entry func(string, erased.Value) EntryOptions,
+	m *member, entry func(string, erased.Value) EntryOptions,
 ) func(string, erased.Value) (expiry.Entry, error) {
 	if entry == nil {
 		return nil
@@ -208,7 +208,15 @@ func safeEntry(
 				err = panicked("Config.Entry", usercode.Caught(r))
 			}
 		}()
-		return expiry.Entry(entry(keys.User(key), value)), nil
+		key = m.Keys.User(key)
+		options := entry(key, value)
+		isSuspect := (lacksUnit(options.TTL) || lacksUnit(options.LocalTTL)) && m.MayWarn(readthrough.UnitlessTTL)
+		// A value may really be in its last millisecond. A second call then returns another TTL.
+		if isSuspect && entry(key, value) == options {
+			m.WarnOnce(readthrough.UnitlessTTL, "nearcache: Config.Entry returns a TTL below 1 ms, "+
+				"so the item is not cached: give the duration a unit, as in For(300 * time.Second)")
+		}
+		return expiry.Entry(options), nil
 	}
 }
 

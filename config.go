@@ -78,8 +78,8 @@ type Config[V any] struct {
 	// cache and found no item. In both cases, LoadMany is called again for each half of the keys without a value.
 	//
 	// Values for keys that were not requested are ignored, and counted in CacheStats.LoadsUnasked. A value under
-	// another encoding of a requested key is ignored too, and also logged. Leases, timeout, context and panics are as
-	// for Load.
+	// another encoding of a requested key is ignored too, and also logged. So is the first result that has only other
+	// keys. Leases, timeout, context and panics are as for Load.
 	LoadMany func(ctx context.Context, keys []string) (map[string]V, error)
 
 	// NotFound is the program's own error for an item that does not exist, such as sql.ErrNoRows. Default nil.
@@ -88,6 +88,8 @@ type Config[V any] struct {
 	// of an absent item then gets an error that matches both, whether the answer comes from the loader, L1 or Redis.
 	// Test it with errors.Is, not with ==. A loader's panic matches neither error. Nor does the cause of a cancelled
 	// context, in any cache of the process.
+	//
+	// Without NotFound, sql.ErrNoRows is a failure. A cache with NegativeTTL or FailSafe then logs a warning.
 	NotFound error
 
 	// RequestScoped keeps every load inside the call that started it. Set it if a loader uses something that ends with
@@ -299,9 +301,12 @@ type EntryOptions struct {
 // Redis may still hold an expired value, for example from a release that gave it a longer TTL. A read with a loader
 // treats that value as a miss, once StaleWhileRevalidate has passed too. The options of an expired value have both
 // NoStore and a negative TTL.
+//
+// d needs a unit. For(300) means 300 ns, so nothing is stored, and the cache logs a warning.
 func For(d time.Duration) EntryOptions {
 	if d < expiry.MinTTL {
-		return EntryOptions{TTL: min(d, -1), NoStore: true}
+		// NoStore overrides LocalTTL, which only carries d to the check for a missing unit.
+		return EntryOptions{TTL: min(d, -1), LocalTTL: max(d, 0), NoStore: true}
 	}
 	return EntryOptions{TTL: d}
 }
@@ -311,7 +316,17 @@ func Until(end time.Time) EntryOptions {
 	if end.IsZero() {
 		return EntryOptions{}
 	}
-	return For(time.Until(end))
+	left := time.Until(end)
+	if left < expiry.MinTTL {
+		left = min(left, 0) // the last millisecond must not look like a duration without a unit
+	}
+	return For(left)
+}
+
+// lacksUnit reports whether a TTL looks like a bare number, such as 300. One nanosecond or microsecond does not count,
+// because programs use it for "no time left", where 0 would mean the default.
+func lacksUnit(ttl time.Duration) bool {
+	return ttl > time.Nanosecond && ttl < expiry.MinTTL && ttl != time.Microsecond
 }
 
 // FailSafe trades freshness for availability. A node remembers the last good value of each item that it has read,
@@ -525,7 +540,7 @@ func (s Shadow) rules(loads bool) []rule {
 
 func (c erasedConfig) loads() bool { return c.loader != nil || c.LoadMany != nil }
 
-func (c erasedConfig) expiry(keys keycodec.Space) *expiry.Policy {
+func (c erasedConfig) expiry(m *member) *expiry.Policy {
 	return &expiry.Policy{
 		TTL:                  c.TTL,
 		LocalTTL:             c.LocalTTL,
@@ -533,6 +548,6 @@ func (c erasedConfig) expiry(keys keycodec.Space) *expiry.Policy {
 		StaleWhileRevalidate: c.StaleWhileRevalidate,
 		Jitter:               c.Jitter,
 		RefreshAhead:         c.RefreshAhead,
-		Entry:                safeEntry(keys, c.Entry),
+		Entry:                safeEntry(m, c.Entry),
 	}
 }

@@ -72,6 +72,30 @@ func (a *absence) IsOfOneRow(err error) bool {
 	return a.own != ErrNotFound && a.isOwn(err)
 }
 
+// IsUndeclaredAbsence reports whether Config.NotFound is nil, and err is a database library's error for a missing row.
+func (a *absence) IsUndeclaredAbsence(err error) bool { return a.own == nil && saysNoRows(err) }
+
+// noRowsTexts are the texts of sql.ErrNoRows, which pgx.ErrNoRows wraps, of ErrNoRows in pgx 4, and of
+// gorm.ErrRecordNotFound. Comparing texts keeps database/sql out of programs that do not use it.
+var noRowsTexts = []string{"sql: no rows in result set", "no rows in result set", "record not found"}
+
+// sentinelType is the type of errors.New. Its Error method cannot panic, unlike that of a user's type.
+var sentinelType = reflect.TypeOf(io.EOF)
+
+// saysNoRows reports whether err is or wraps an error with one of noRowsTexts. Like isOwn, it ignores a panic's value
+// and the cause of a cancellation.
+func saysNoRows(err error) bool {
+	switch e := err.(type) { //nolint:errorlint // each level of the tree is visited
+	case *PanicError:
+		return false
+	case interface{ Unwrap() error }:
+		return !background.IsEnded(err) && saysNoRows(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		return !background.IsEnded(err) && slices.ContainsFunc(e.Unwrap(), saysNoRows)
+	}
+	return reflect.TypeOf(err) == sentinelType && slices.Contains(noRowsTexts, err.Error())
+}
+
 // withErrNotFound makes an error that reports Config.NotFound match ErrNotFound too.
 func (a *absence) withErrNotFound(err error) error {
 	if a.isOwn(err) && !errors.Is(err, ErrNotFound) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/audit"
 	"github.com/go-nearcache/nearcache/internal/cache/failsafe"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/refresh"
@@ -31,8 +32,7 @@ type member struct {
 	feed    feed
 	absence *absence
 
-	prefixWarned atomic.Bool // noteKey has warned that a caller's key already had the cache's prefix
-	loaderNoted  atomic.Bool // noteMiss has advised to set Config.Load, or a write made that advice needless
+	loaderNoted atomic.Bool // noteMiss has advised to set Config.Load, or a write made that advice needless
 
 	lastGood *failsafe.Store // nil without Config.FailSafe
 	hot      *refresh.Hot    // nil without Config.RefreshInvalidated
@@ -188,20 +188,13 @@ func (m *member) newWriter(client *client, config erasedConfig, role tagRole) *w
 	return w
 }
 
-// noteKey warns once if the caller has passed a Redis key, such as "user:42", in place of the item key "42".
-func (m *member) noteKey(key string) {
-	m.Node.WarnOfDoubledPrefix(key, m.feed.itemPrefix, slog.String("cache", m.Keys.Cache), &m.prefixWarned)
-}
-
-// noteMiss records a miss in L1 for Health.Serving. It also logs likely mistakes of the program: a key with the prefix,
-// or a forgotten loader.
+// noteMiss records a miss in L1 for Health.Serving. It also logs that the program may have forgotten a loader.
 //
 // Without Config.Load, every read of an uncached item returns ErrNotFound, as if the row did not exist. That may be
 // intended, so the log line has the level Info. The error cannot carry the advice, because programs compare ErrNotFound
 // with ==.
-func (m *member) noteMiss(key string, err error) {
+func (m *member) noteMiss(_ string, err error) {
 	m.entry.LoaderInfo.NoteRead()
-	m.noteKey(m.Keys.User(key))
 	if m.entry.LoaderInfo.HasLoader() || m.loaderNoted.Load() {
 		return
 	}
@@ -212,11 +205,16 @@ func (m *member) noteMiss(key string, err error) {
 	}
 }
 
-// noteWrite warns once if a written key already has the cache's prefix. It also turns off noteMiss's advice to set
-// Config.Load, because a cache that the program writes may need no loader.
+// noteWrite warns once if a written key already has the cache's prefix. Reads do not check that, because a visitor may
+// choose their keys, and would use up the warning.
+//
+// It also turns off noteMiss's advice to set Config.Load, because a cache that the program writes may need no loader.
 func (m *member) noteWrite(keys ...string) {
 	for _, key := range keys {
-		m.noteKey(key)
+		if keycodec.RepeatsPrefix(key, m.feed.itemPrefix) {
+			m.WarnOnce(readthrough.DoubledPrefix, "nearcache: a key begins with the prefix, "+
+				"which is then added a second time: pass keys without Config.Prefix")
+		}
 	}
 	if !m.loaderNoted.Load() {
 		m.loaderNoted.Store(true)

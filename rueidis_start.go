@@ -61,9 +61,9 @@ import (
 //   - A hit does not return its command to rueidis's pool. Pin a frequent command to avoid the allocation.
 //   - Outside a cluster and Sentinel, subscriptions share one further connection, so that their handlers can read. Up
 //     to 1,024 messages or 1 MiB wait in memory while a handler works on the previous messages.
-//   - With a version of rueidis that nearcache does not know, DoCache caches nothing, and
-//     OnInvalidations gets nil for each change. Typed caches and package goredis still hit. Health.Reason reports the
-//     version once the program has this client.
+//   - With a version of rueidis that nearcache does not know, DoCache caches nothing, and OnInvalidations gets nil for
+//     each change. Typed caches and package goredis still hit. Health.Reason reports the version once the program has
+//     this client.
 //
 // The manual describes the [order of reads], and the [workloads that seldom hit].
 //

@@ -64,6 +64,9 @@ func (t *Tagged[V]) Close(ctx context.Context) error { return t.core.close(ctx) 
 // InvalidateTag invalidates every item that has one of the tags, in Redis and on all nodes. After it returns nil, reads
 // on this node load again. So do reads on other nodes that begin more than their MaxStaleness later. What
 // [Cache.Invalidate] says about ctx and errors applies. It is safe to call again.
+//
+// A tag is not a pattern. "tenant:*" matches only that tag, and causes a warning unless this node has used an item with
+// such a tag.
 func (t *Tagged[V]) InvalidateTag(ctx context.Context, tags ...string) error {
 	return t.core.invalidateTags(ctx, tags)
 }

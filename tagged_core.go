@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"strings"
 	"time"
 
@@ -130,9 +131,12 @@ func (t *tagged) openGenerations(client *client, notFound error) error {
 	if client.node.NoRedis {
 		index.Renew, config.Load = c.deleteMany, index.LoadLocal
 	}
-	err := c.open(client, erase(config), tagRole{generations: true})
+	if err := c.open(client, erase(config), tagRole{generations: true}); err != nil {
+		return err
+	}
+	c.reads.Missed = t.noteTagMiss
 	index.Generations = tags.GenerationsIn(c.reads)
-	return err
+	return nil
 }
 
 func (t *tagged) name() string       { return t.items.name() }
@@ -149,7 +153,19 @@ func (t *tagged) close(ctx context.Context) error {
 }
 
 func (t *tagged) invalidateTags(ctx context.Context, tags []string) error {
+	if slices.ContainsFunc(tags, keycodec.LooksLikePattern) {
+		t.items.reads.WarnOnce(readthrough.PatternTag, "nearcache: a tag is not a pattern, so its * matches only "+
+			"itself: name each tag, give the items a common tag, or use InvalidateAll")
+	}
 	return t.index.InvalidateTags(ctx, tags)
+}
+
+// noteTagMiss gets the name of each tag whose generation L1 lacks. If items really have a tag such as "tenant:*", it
+// turns off the warning of invalidateTags.
+func (t *tagged) noteTagMiss(name string, _ error) {
+	if keycodec.LooksLikePattern(name) && !tags.IsBuiltIn(name) {
+		t.items.reads.Excuse(readthrough.PatternTag)
+	}
 }
 
 func (t *tagged) invalidateAll(ctx context.Context) error { return t.index.InvalidateAll(ctx) }
@@ -379,7 +395,7 @@ func (t *tagged) touch(ctx context.Context, key string, options []WriteOption) e
 	}
 	ttls := []time.Duration{t.items.reads.Expiry.MaxRemote(expiry.Entry{}, ttl)}
 	touch := func(locations []string, _ []int) ([]error, error) {
-		return t.items.writes.Touch(ctx, locations[0], ttl)
+		return t.items.restartTTL(ctx, locations[0], ttl)
 	}
 	failures, err := t.index.Write(ctx, tags.Touch, []string{key}, ttls, touch)
 	return t.items.writeFailure("touch", err, t.items.member.absence.ForReader(failureOfOne(failures)))

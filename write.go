@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
@@ -153,6 +154,9 @@ func (c *cache) update(
 // Touch restarts the TTL of an item in Redis without transferring the value. The TTL is Config.TTL unless an option
 // overrides it. If Redis holds no item, the error is ErrNotFound. Neither a lease nor a not-found marker counts as an
 // item.
+//
+// Touch neither calls Config.Entry nor remembers the option of Set. So pass [TTL] for an item with its own TTL. The
+// cache logs a warning when Config.TTL first replaces a longer TTL.
 func (c *Cache[V]) Touch(ctx context.Context, key string, options ...WriteOption) error {
 	return c.core.touch(ctx, key, options)
 }
@@ -162,8 +166,18 @@ func (c *cache) touch(ctx context.Context, key string, options []WriteOption) er
 	if err != nil {
 		return err
 	}
-	failures, err := c.writes.Touch(ctx, key, ttl)
+	failures, err := c.restartTTL(ctx, key, ttl)
 	return c.writeFailure("touch", err, c.member.absence.ForReader(failureOfOne(failures)))
+}
+
+// restartTTL sends a Touch, and warns once if Config.TTL has replaced a longer TTL.
+func (c *cache) restartTTL(ctx context.Context, key string, override time.Duration) (write.Failures, error) {
+	shortened, failures, err := c.writes.Touch(ctx, key, override)
+	if shortened {
+		c.reads.WarnOnce(readthrough.ShorteningTouch, "nearcache: Touch has shortened an item's TTL to Config.TTL: "+
+			"pass the item's own TTL, as in Touch(ctx, key, nearcache.TTL(d))")
+	}
+	return failures, err
 }
 
 // Delete removes the item from Redis and from every node, and keeps a running load of it from being stored. With

@@ -196,8 +196,6 @@ type mirror struct {
 	drops    atomic.Uint64 // how often the table was emptied
 	table    table         // changed under mu
 
-	prefixWarned atomic.Bool // notFound has warned of a key that repeats the prefix
-
 	node       *node.Node
 	member     node.Mirror
 	keys       keycodec.Space

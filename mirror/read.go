@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"hash/maphash"
 	"iter"
-	"log/slog"
 	"strings"
 	"time"
 
@@ -72,14 +71,13 @@ func (m *mirror) lookUp(
 	case !hit:
 		return m.get(ctx, q, key)
 	case e == nil:
-		return nil, 0, m.notFound(ctx, key)
+		return nil, 0, notFound(ctx)
 	}
 	return e, 0, nil
 }
 
-// notFound returns the error for an absent key. It warns once of a key that already has the mirror's prefix.
-func (m *mirror) notFound(ctx context.Context, key string) error {
-	m.node.WarnOfDoubledPrefix(key, m.keys.Prefix, slog.String("mirror", m.keys.Cache), &m.prefixWarned)
+// notFound returns the error for an absent key.
+func notFound(ctx context.Context) error {
 	inflight.NoteAbsence(ctx)
 	return errs.ErrNotFound
 }
@@ -128,7 +126,7 @@ func (m *mirror) get(ctx context.Context, from readthrough.Query, key string) (*
 	}
 	q.inputs.ExpireAt(due)
 	if e == nil || !e.present {
-		return nil, q.age, m.notFound(ctx, key)
+		return nil, q.age, notFound(ctx)
 	}
 	return e, q.age, e.err
 }

@@ -1,9 +1,25 @@
 package keycodec
 
-import "strings"
+import (
+	"strings"
+	"unicode"
+)
 
 // LooksLikePattern reports whether a prefix was probably written for SCAN or KEYS, as "user:*" or "user:*:cart" is.
 // A * within a word may well be meant literally.
 func LooksLikePattern(prefix string) bool {
 	return strings.HasSuffix(prefix, "*") || strings.Contains(prefix, ":*:")
+}
+
+// RepeatsPrefix reports whether an item's key probably includes its prefix by mistake, as "user:42" does under "user:".
+func RepeatsPrefix(key, prefix string) bool {
+	return strings.HasPrefix(key, prefix) && isDistinct(prefix)
+}
+
+// isDistinct reports whether a prefix has both a word and a separator, as "user:" does. A key may begin with a prefix
+// such as "u" or "/" by chance, and IDs such as "user_2abc" are common.
+func isDistinct(prefix string) bool {
+	inWord := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) || r == '_' }
+	isSeparator := func(r rune) bool { return !inWord(r) }
+	return strings.ContainsFunc(prefix, inWord) && strings.ContainsFunc(prefix, isSeparator)
 }

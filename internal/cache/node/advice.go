@@ -7,8 +7,6 @@ import (
 	"context"
 	"log/slog"
 	"strings"
-	"sync/atomic"
-	"unicode"
 
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -41,22 +39,4 @@ func (n *Node) WarnOnce(message string) {
 	if _, repeated := n.warned.LoadOrStore(message, true); !repeated {
 		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn, message)
 	}
-}
-
-// WarnOfDoubledPrefix warns if a key already begins with the prefix of its cache or mirror. It sets warned, and warns
-// only once. Do not call it on the hit path.
-func (n *Node) WarnOfDoubledPrefix(key, prefix string, owner slog.Attr, warned *atomic.Bool) {
-	if strings.HasPrefix(key, prefix) && !warned.Load() && isDistinct(prefix) && warned.CompareAndSwap(false, true) {
-		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
-			"nearcache: a key begins with the prefix, which is then added a second time: pass keys without Config.Prefix",
-			owner)
-	}
-}
-
-// isDistinct reports whether a prefix has both a letter or digit and a separator, as "user:" does. A key may begin with
-// a prefix such as "u" or "/" by chance.
-func isDistinct(prefix string) bool {
-	inWord := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }
-	isSeparator := func(r rune) bool { return !inWord(r) }
-	return strings.ContainsFunc(prefix, inWord) && strings.ContainsFunc(prefix, isSeparator)
 }

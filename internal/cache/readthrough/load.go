@@ -225,6 +225,9 @@ func (r *read) callLoader(ctx context.Context, call *inflight.Call, keys []strin
 		return outcome{value: value, err: err, ofOneKey: failed}
 	})
 	r.Counts.LoadsUnasked.Add(uint64(unrequested))
+	if rest == nil && len(respelled) == 0 { // judge warns of other spellings
+		r.noteUnrequested(len(keys), len(values), unrequested)
+	}
 	return outcomes
 }
 
@@ -235,12 +238,8 @@ func (r *read) mayConcernOneKey(err error, readAbsentItem bool) bool {
 	if !r.Errors.IsOfOneRow(err) {
 		return readAbsentItem && errors.Is(err, errs.ErrNotFound)
 	}
-	r.oneRowLog.Do(func() {
-		r.Node.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
-			"nearcache: LoadMany returns Config.NotFound for several keys, which costs further calls: "+
-				"leave absent keys out of the map, and return no error",
-			slog.String("cache", r.Keys.Cache))
-	})
+	r.WarnOnce(OneRowError, "nearcache: LoadMany returns Config.NotFound for several keys, which costs further calls: "+
+		"leave absent keys out of the map, and return no error")
 	return true
 }
 
@@ -273,6 +272,7 @@ func (p *Pipeline) judge(key string, o outcome) outcome {
 	case o.err == nil:
 	case !errors.Is(o.err, errs.ErrNotFound):
 		p.Counts.LoadErrors.Add(1)
+		p.noteLoadFailure(o.err)
 		o = outcome{err: o.err}
 	default:
 		p.Counts.LoadNegatives.Add(1)

@@ -72,6 +72,10 @@ type Errors interface {
 	OfLoad(error) error    // converts the error of a Loader, on the loader's goroutine
 	IsOfOneRow(error) bool // whether an error of LoadMany may mean that just one key was not found
 	ForReader(error) error // converts the error that a user's read returns for a key
+
+	// IsUndeclaredAbsence reports whether a failure is a database library's error for a missing row, although the
+	// program has declared no error of its own.
+	IsUndeclaredAbsence(error) bool
 }
 
 // A Config describes one cache. The root package's Config documents the fields from Load to TraceKeys.
@@ -173,7 +177,7 @@ type Pipeline struct {
 	spareReads *sync.Pool
 
 	spellingLog, stuckLog, failureLog ratelimit.Limit
-	oneRowLog                         sync.Once
+	settled                           atomic.Uint32 // the set of Mistakes that are logged or excused
 }
 
 // New returns an empty pipeline. The caller must Close it or the node.

@@ -113,6 +113,9 @@ func ownName(key string) string { return ownHead + key }
 
 const ownHead = all + "="
 
+// IsBuiltIn reports whether a tag name is that of the whole cache or of one item, and not that of a user's tag.
+func IsBuiltIn(name string) bool { return name == all || strings.HasPrefix(name, ownHead) }
+
 func (x *Index) checkTag(tag string) error {
 	if err := x.TagKeys.Check(tagName(tag)); err != nil || tag == "" {
 		return fmt.Errorf("%w: a tag of the cache %q is empty or too long, or contains the reserved bytes %q", errs.ErrInvalidKey, x.Items.Cache, keycodec.Reserved)

@@ -33,7 +33,7 @@ import (
 type Redis interface {
 	Put(ctx context.Context, key string, data []byte, ttl time.Duration, late func(error)) error
 	PutMany(ctx context.Context, keys []string, values []l2.Setting) []error
-	Touch(ctx context.Context, key string, ttl time.Duration) (bool, error)
+	Touch(ctx context.Context, key string, ttl, usual time.Duration) (touched, hadMore bool, err error)
 	DeleteWithTombstones(ctx context.Context, keys []string, goneTTL time.Duration) []error
 	TryPending(ctx context.Context, keys []string)
 	QueueDelete(key string) (queued bool)
@@ -328,19 +328,28 @@ func (w *Writer) invalidate(ctx context.Context, keys []string) Failures {
 	return w.apply(ctx, keys, do, announce)
 }
 
-// Touch restarts the TTL of an item.
-func (w *Writer) Touch(ctx context.Context, key string, override time.Duration) (Failures, error) {
+// maxClockSkew is how much a TTL may seem to grow in a failover, because the servers' clocks differ.
+const maxClockSkew = time.Second
+
+// Touch restarts the TTL of an item. shortened means that the cache's default has replaced a longer TTL.
+func (w *Writer) Touch(ctx context.Context, key string, override time.Duration) (shortened bool, _ Failures, _ error) {
 	if err := w.Check(key); err != nil {
-		return nil, err
+		return false, nil, err
 	}
 	if w.NoRedis {
-		return nil, fmt.Errorf("%w: cache %q: Touch needs Redis, because it sets the TTL there", errs.ErrNoRedis, w.Keys.Cache)
+		return false, nil, fmt.Errorf("%w: cache %q: Touch needs Redis, because it sets the TTL there", errs.ErrNoRedis, w.Keys.Cache)
 	}
-	return w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
-		touched, err := w.Redis.Touch(ctx, full[0], w.ttl(key, expiry.Entry{}, override))
+	var usual time.Duration
+	if override == 0 {
+		usual = w.Expiry.MaxRemote(expiry.Entry{}, 0) + maxClockSkew
+	}
+	failures, err := w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
+		touched, hadMore, err := w.Redis.Touch(ctx, full[0], w.ttl(key, expiry.Entry{}, override), usual)
+		shortened = hadMore
 		if err == nil && !touched {
 			return one(errs.ErrNotFound)
 		}
 		return one(node.Outage(ctx, err, "the TTL may not be set"))
 	})
+	return shortened, failures, err
 }

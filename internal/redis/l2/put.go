@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -25,11 +26,15 @@ func script(s *rueidis.Lua, permissions, key string, args ...string) command {
 func scriptOn(s *rueidis.Lua, permissions string, keys, args []string) command {
 	return func(ctx context.Context, redis rueidis.Client) (bool, error) {
 		n, err := s.Exec(ctx, redis, keys, args).AsInt64()
-		if reply.Is(err, reply.ScriptDenied) {
-			err = fmt.Errorf("%w: grant the user %s", err, permissions)
-		}
-		return n == 1, err
+		return n == 1, withPermissions(err, permissions)
 	}
+}
+
+func withPermissions(err error, permissions string) error {
+	if reply.Is(err, reply.ScriptDenied) {
+		return fmt.Errorf("%w: grant the user %s", err, permissions)
+	}
+	return err
 }
 
 // milliseconds formats a TTL for a script. A positive TTL is at least 1, because the scripts take 0 to mean a deletion.
@@ -111,10 +116,21 @@ func (r *Store) setManyAfter(ctx context.Context, keys []string, values []Settin
 
 var touchScript = lua.NewScript(lua.Touch)
 
-// Touch sets the TTL of a value. It returns false if the key is missing or holds a marker.
-func (r *Store) Touch(ctx context.Context, key string, ttl time.Duration) (touched bool, err error) {
-	touch := script(touchScript, "+getrange +pexpire", key, ReservedPrefix, milliseconds(ttl))
-	return r.write(ctx, keyWrite{key: key, operation: "EVALSHA", optional: true, do: touch, late: func(error) {}})
+// Touch sets the TTL of a value. It returns false if the key is missing or holds a marker. Unless usual is 0, it
+// also reports whether the value had more time left than that.
+func (r *Store) Touch(ctx context.Context, key string, ttl, usual time.Duration) (touched, hadMore bool, err error) {
+	args := []string{ReservedPrefix, milliseconds(ttl)}
+	if usual > 0 {
+		args = append(args, milliseconds(usual))
+	}
+	var more atomic.Bool // the command may outlast this call
+	touch := func(ctx context.Context, redis rueidis.Client) (bool, error) {
+		n, err := touchScript.Exec(ctx, redis, []string{key}, args).AsInt64()
+		more.Store(n == 2)
+		return n > 0, withPermissions(err, "+getrange +pexpire")
+	}
+	touched, err = r.write(ctx, keyWrite{key: key, operation: "EVALSHA", optional: true, do: touch, late: func(error) {}})
+	return touched, more.Load(), err
 }
 
 // deniedRenewalLogGap is how often the log says that RenewGenerations lacks its permissions.

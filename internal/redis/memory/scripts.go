@@ -23,7 +23,7 @@ type script struct {
 var scripts = map[string]script{
 	lua.Replace:      {3, 1, replace},
 	lua.ReplaceDue:   {4, 0, replaceDue},
-	lua.Touch:        {2, 0, touch},
+	lua.Touch:        {2, 1, touch},
 	lua.Note:         {3, 0, note},
 	lua.SetTombstone: {1, 0, setTombstone},
 	lua.Probe:        {0, 0, probe},
@@ -142,12 +142,19 @@ func note(c *connection, key string, args []string) any {
 }
 
 // touch emulates [lua.Touch]. It sets the key's TTL to args[1] milliseconds, unless the value begins with args[0], the
-// prefix of leases and other markers.
+// prefix of leases and other markers. It replies 2 if the key had more than the optional args[2] milliseconds left.
 func touch(c *connection, key string, args []string) any {
 	if value, _ := c.get(key); strings.HasPrefix(value, args[0]) {
 		return 0
 	}
-	return expire(c, []string{key, args[1]}, 1)
+	left := c.left(key)
+	touched := expire(c, []string{key, args[1]}, 1)
+	if len(args) > 2 {
+		if usual, err := strconv.ParseInt(args[2], 10, 64); err == nil && left > usual {
+			return 2
+		}
+	}
+	return touched
 }
 
 // setTombstone emulates [lua.SetTombstone]. It stores args[0] as both the value and the TTL in milliseconds, even if

@@ -35,7 +35,9 @@ func TestScriptsInMemory(t *testing.T) {
 		lua.ReplaceDue: func(held string) []string {
 			return []string{pick(held, held, value()), value(), pick("0", ttl()), pick("1", "500000", "9000000")}
 		},
-		lua.Touch:        func(string) []string { return []string{l2.ReservedPrefix, pick("0", ttl())} },
+		lua.Touch: func(string) []string {
+			return []string{l2.ReservedPrefix, pick("0", ttl()), "500000"}[:2+rng.IntN(2)]
+		},
 		lua.Note:         func(string) []string { return []string{pick("*", "*&a"), ttl(), pick("1000", "5000")} },
 		lua.SetTombstone: func(string) []string { return []string{ttl()} },
 		lua.Probe:        func(string) []string { return nil },

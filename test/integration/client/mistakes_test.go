@@ -131,16 +131,18 @@ type items interface {
 	DeleteMany(context.Context, []string) error
 }
 
-func TestItemKeyWithItsPrefixIsLoggedOnce(t *testing.T) {
+func TestWrittenKeyWithItsPrefixIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()
 	keep := func(value string, _ bool) (string, error) { return value, nil }
+	reads := map[string]func(c items, key string) error{
+		"Get":     func(c items, key string) error { return errorOf(c.Get(ctx, key)) },
+		"NoStore": func(c items, key string) error { return errorOf(c.Get(ctx, key, nearcache.NoStore)) },
+		"GetItem": func(c items, key string) error { return errorOf(c.GetItem(ctx, key)) },
+		"GetFunc": func(c items, key string) error { return errorOf(c.GetFunc(ctx, key, FromSource)) },
+		"GetMany": func(c items, key string) error { return errorOf(c.GetMany(ctx, []string{"1", key})) },
+	}
 	calls := map[string]func(c items, key string) error{
-		"Get":        func(c items, key string) error { return errorOf(c.Get(ctx, key)) },
-		"NoStore":    func(c items, key string) error { return errorOf(c.Get(ctx, key, nearcache.NoStore)) },
-		"GetItem":    func(c items, key string) error { return errorOf(c.GetItem(ctx, key)) },
-		"GetFunc":    func(c items, key string) error { return errorOf(c.GetFunc(ctx, key, FromSource)) },
-		"GetMany":    func(c items, key string) error { return errorOf(c.GetMany(ctx, []string{"1", key})) },
 		"Set":        func(c items, key string) error { return c.Set(ctx, key, "v") },
 		"SetMany":    func(c items, key string) error { return c.SetMany(ctx, map[string]string{key: "v"}) },
 		"Update":     func(c items, key string) error { return errorOf(c.Update(ctx, key, keep)) },
@@ -176,6 +178,9 @@ func TestItemKeyWithItsPrefixIsLoggedOnce(t *testing.T) {
 					}
 				}
 				use("x" + Prefix + "1")
+				for name, read := range reads { // a visitor may choose these keys
+					Check(t, read(cache, Prefix+name))
+				}
 				wantWarnings(t, logs)
 				use(Prefix + secretKey)
 				use(Prefix + secretKey + "2")
@@ -185,7 +190,7 @@ func TestItemKeyWithItsPrefixIsLoggedOnce(t *testing.T) {
 	}
 }
 
-func TestMirrorKeyWithItsPrefixIsLoggedOnce(t *testing.T) {
+func TestMirrorReadWithItsPrefixIsNotLogged(t *testing.T) {
 	t.Parallel()
 	for name, option := range map[string]nearcache.ReadOption{"default": nearcache.Bypass(0), "Fresh": nearcache.Fresh()} {
 		RunVirtual(t, name, func(t *testing.T) {
@@ -197,7 +202,7 @@ func TestMirrorKeyWithItsPrefixIsLoggedOnce(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			wantWarnings(t, logs, "a key begins with the prefix")
+			wantWarnings(t, logs)
 		})
 	}
 }
@@ -205,7 +210,7 @@ func TestMirrorKeyWithItsPrefixIsLoggedOnce(t *testing.T) {
 // The guess would be wrong here: ordinary keys begin with these prefixes by chance.
 func TestKeyThatBeginsWithAnIndistinctPrefixIsNotLogged(t *testing.T) {
 	t.Parallel()
-	for prefix, key := range map[string]string{"u": "ursula", "user": "username", "/": "/index.html"} {
+	for prefix, key := range map[string]string{"u": "ursula", "user": "username", "/": "/index.html", "user_": "user_2abc"} {
 		RunVirtual(t, key, func(t *testing.T) {
 			client, _, logs := openLogged(t, func(options *nearcache.Options) { options.Prefixes = []string{prefix} })
 			cache := NewCache(t, client, nearcache.Config[string]{Prefix: prefix})

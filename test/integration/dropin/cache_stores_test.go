@@ -26,6 +26,7 @@ func textMessage(text string, pxat int64) (message rueidis.RedisMessage) {
 	return message
 }
 
+//nolint:staticcheck // the deprecated stores are the subject
 func newStores(t testing.TB) *nearcache.CacheStores {
 	t.Helper()
 	stores, err := nearcache.NewCacheStores(0)

@@ -66,7 +66,7 @@ func TestUnknownRueidisPassesReadsThrough(t *testing.T) {
 	})
 
 	t.Run("CacheStores", func(t *testing.T) {
-		stores, err := nearcache.NewCacheStores(0)
+		stores, err := nearcache.NewCacheStores(0) //nolint:staticcheck // the deprecated stores are the subject
 		Check(t, err)
 		defer stores.Close()
 		option := OptionsFor(server).Redis

@@ -147,7 +147,7 @@ func TestSetBypass(t *testing.T) {
 	if later.Bypass() != nearcache.NoStore || cache.Bypass() != nearcache.NoStore {
 		t.Errorf("for all caches: %v and %v", later.Bypass(), cache.Bypass())
 	}
-	if err := client.SetBypass(ctx, "", 1<<7); err == nil || !strings.Contains(err.Error(), "Bypass(128)") {
+	if err := client.SetBypass(ctx, "", 1<<7); err == nil || !strings.Contains(err.Error(), "Bypass(128): combine only BypassL1, BypassRedis and NoStore") {
 		t.Errorf("unknown parts: %v", err)
 	}
 	CloseNode(t, client)

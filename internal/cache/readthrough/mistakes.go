@@ -1,0 +1,64 @@
+package readthrough
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/go-nearcache/nearcache/internal/usercode"
+)
+
+// A Mistake is a probable mistake of the program, of which each cache warns at most once. The call still succeeds,
+// because it may be intended.
+type Mistake uint32
+
+// The mistakes. Each is one bit, because a client may have thousands of caches.
+const (
+	OneRowError       Mistake = 1 << iota // LoadMany returns Config.NotFound for several keys
+	OtherKeys                             // LoadMany returns none of the requested keys, but others
+	UndeclaredAbsence                     // a loader returns sql.ErrNoRows, and Config.NotFound is nil
+	UnitlessTTL                           // Config.Entry returns For(300)
+	ShorteningTouch                       // Touch replaces a longer TTL with Config.TTL
+	PatternTag                            // InvalidateTag gets "tenant:*"
+	DoubledPrefix                         // a write gets "user:42" in place of "42"
+)
+
+// MayWarn reports whether the warning of a mistake is neither logged nor excused.
+func (p *Pipeline) MayWarn(m Mistake) bool { return Mistake(p.settled.Load())&m == 0 }
+
+// Excuse turns off the warning of a mistake, because the program has shown that it means what it does.
+func (p *Pipeline) Excuse(m Mistake) {
+	if p.MayWarn(m) {
+		p.settled.Or(uint32(m))
+	}
+}
+
+// WarnOnce logs the warning of a mistake, unless it is already logged or excused. The message must contain no key.
+func (p *Pipeline) WarnOnce(m Mistake, message string) {
+	if p.MayWarn(m) && Mistake(p.settled.Or(uint32(m)))&m == 0 {
+		p.Node.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn, message,
+			slog.String("cache", p.Keys.Cache))
+	}
+}
+
+// noteUnrequested warns if LoadMany has returned only items that it was not asked for. Its map then probably has
+// another column as the key. A loader that returns more items than keys, such as a whole table, is excused.
+func (p *Pipeline) noteUnrequested(keys, items, unrequested int) {
+	switch {
+	case items > keys:
+		p.Excuse(OtherKeys)
+	case items > 0 && unrequested == items:
+		p.WarnOnce(OtherKeys, "nearcache: LoadMany returns none of the keys that it was asked for, but others, "+
+			"so the items count as not found: return each item under the requested key, without Config.Prefix")
+	}
+}
+
+// noteLoadFailure warns if a loader's failure probably means that the item does not exist, and an option depends on the
+// difference. A loader that has also reported an absence is excused: it may pass on the error of a second query.
+func (p *Pipeline) noteLoadFailure(err error) {
+	matters := p.Expiry.NegativeTTL > 0 || p.FailSafe != nil
+	if matters && p.Counts.LoadNegatives.Load() == 0 && p.Errors.IsUndeclaredAbsence(err) {
+		p.WarnOnce(UndeclaredAbsence, "nearcache: a loader's error for a missing row counts as a failure, "+
+			"so NegativeTTL does not cache it, and FailSafe serves deleted rows: "+
+			"set Config.NotFound to that error, such as sql.ErrNoRows")
+	}
+}
