@@ -12,7 +12,7 @@
 // Neither kind of client uses the network, so both also run inside a testing/synctest bubble. There a TTL passes at
 // once, and synctest.Wait returns when every invalidation has been applied.
 //
-// With either kind of client, the test fails if a reader modifies a shared value and a later read gets it: see
+// With either kind of client, the test fails if a reader modifies a shared value and the item is read again: see
 // nearcache.Config.Clone.
 //
 // # With faults

@@ -29,7 +29,7 @@ func open(t testing.TB, program, options nearcache.Options) *nearcache.Client {
 		client, err := nearcache.Open(t.Context(), options)
 		if err == nil {
 			extension.NodeOf(client).OnModified = func(cache string) {
-				t.Errorf("nearcachetest: a reader has modified a value of the cache %q, and a later read got it: "+
+				t.Errorf("nearcachetest: a reader has modified a value of the cache %q, and the item was read again: "+
 					"all readers share a value, so copy it first, or set Config.Clone", cache)
 			}
 			cleanUp(t, "client", client.Close)

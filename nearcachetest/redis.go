@@ -15,8 +15,16 @@ import (
 
 // A Redis is an in-memory server. Make it with [NewRedis]. Writes, tags, leases and expiry work as in production.
 //
-// It supports string commands and tracking, and answers other commands with an error. To test clusters, replicas, ACLs
-// or memory limits, use a real server.
+// It supports these commands, and answers others with an error:
+//
+//	strings      GET GETRANGE MGET MSET PSETEX SET SETEX STRLEN
+//	keys         DEL EXISTS EXPIRE PERSIST PEXPIRE PTTL SCAN TOUCH TTL TYPE UNLINK
+//	server       DBSIZE FLUSHALL FLUSHDB INFO ROLE
+//	connections  AUTH CLIENT HELLO PING QUIT SELECT
+//	scripts      EVAL EVALSHA
+//
+// It runs only nearcache's own scripts, and AUTH accepts any password. There are no counters, hashes, lists, sets,
+// transactions or Pub/Sub. To test those, or clusters, replicas, ACLs or memory limits, use a real server.
 type Redis struct{ server *memory.Server }
 
 // NewRedis returns an empty Redis that ends with the test.

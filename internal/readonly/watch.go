@@ -16,6 +16,13 @@ import (
 type Watch[K comparable] struct {
 	report func()
 	shared sync.Map // the set of version[K] that Share has recorded
+	loaded sync.Map // for each K, the loaded that Stored has recorded
+}
+
+// A loaded is a value that the readers of a load have got, and the bytes that Redis holds for it.
+type loaded struct {
+	value erased.Value
+	data  string
 }
 
 type version[K comparable] struct {
@@ -46,6 +53,26 @@ func (w *Watch[K]) Check(key K, value erased.Value) {
 	}
 	if _, known := w.shared.Load(version[K]{key, make(hasher).of(value.Reflect())}); !known {
 		w.report()
+	}
+}
+
+// Stored records that the readers of a load get a value, and that Redis gets data. Call Share first.
+//
+// L1 never holds that value, because the next read decodes its own copy. So only Fetched can find a modification.
+func (w *Watch[K]) Stored(key K, value erased.Value, data []byte) {
+	if w != nil {
+		w.loaded.Store(key, loaded{value, string(data)})
+	}
+}
+
+// Fetched is Check for the value that Stored has recorded, if Redis still holds the same data. After a write, the new
+// item hides a modification of the old one, as it does in L1.
+func (w *Watch[K]) Fetched(key K, data []byte) {
+	if w == nil {
+		return
+	}
+	if last, ok := w.loaded.LoadAndDelete(key); ok && last.(loaded).data == string(data) {
+		w.Check(key, last.(loaded).value)
 	}
 }
 

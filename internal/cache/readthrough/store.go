@@ -32,7 +32,7 @@ func (r *read) store(ctx context.Context, attempts []*attempt, began localcache.
 	for _, a := range attempts {
 		a.result = r.encode(a)
 		mayKeep := r.plan.remembers || r.plan.fillsL1 && !a.leased()
-		if mayKeep && a.err == nil {
+		if (mayKeep || r.watch != nil) && a.err == nil {
 			r.examine(a.flight, a.value)
 		}
 		early := r.earlyResult(a)
@@ -192,6 +192,7 @@ func (r *read) remoteForm(a *attempt, old *l2.Reply) (data []byte, ttl time.Dura
 		ttl = min(ttl, old.TTL) // the other versions in the key must not outlive their own TTL
 	}
 	r.Storing(a.Data.key, ttl)
+	r.watch.Stored(a.Key, a.value, data)
 	return data, ttl
 }
 
@@ -320,6 +321,9 @@ func (r *read) examine(f *flight, value erased.Value) {
 func (r *read) examineFetched(f *flight, o *outcome) {
 	if o.err == nil && r.plan.fillsL1 {
 		r.examine(f, o.value)
+		if r.plan.foreground {
+			r.watch.Fetched(f.Key, f.Data.reply.Data)
+		}
 	}
 }
 

@@ -195,6 +195,52 @@ func TestModifiedValueFailsTheUsersTest(t *testing.T) {
 	}
 }
 
+// The first read loads, and the second decodes its own copy from Redis.
+func TestModifiedValueOfALoadFailsTheUsersTest(t *testing.T) {
+	type config = nearcache.Config[[]string]
+	load := func(context.Context, string) ([]string, error) { return []string{"writer", "admin"}, nil }
+	loadMany := func(_ context.Context, keys []string) (map[string][]string, error) {
+		return map[string][]string{keys[0]: {"writer", "admin"}}, nil
+	}
+	for name, test := range map[string]struct {
+		config                     config
+		tagged, unchanged, written bool
+		failures                   int
+	}{
+		"Load":      {config: config{Load: load}, failures: 1},
+		"LoadMany":  {config: config{LoadMany: loadMany}, failures: 1},
+		"Tagged":    {config: config{Load: load}, tagged: true, failures: 1},
+		"NoMarkers": {config: config{Load: load, NoMarkers: true}, failures: 1},
+		"Version":   {config: config{Load: load, Version: "2"}, failures: 1},
+		"unchanged": {config: config{Load: load}, unchanged: true},
+		"Clone":     {config: config{Load: load, Clone: slices.Clone[[]string]}},
+		"written":   {config: config{Load: load}, written: true},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			users := &recordingTest{TB: t}
+			client := nearcachetest.NewRedis(t).NewClient(users, nearcache.Options{Prefixes: []string{Prefix}})
+			var cache nearcache.Items[[]string]
+			if test.tagged {
+				cache = NewTagged(t, client, test.config)
+			} else {
+				cache = NewCache(t, client, test.config)
+			}
+			roles, err := cache.Get(t.Context(), "7/ada")
+			Check(t, err)
+			if !test.unchanged {
+				slices.Sort(roles)
+			}
+			if test.written {
+				Check(t, cache.Set(t.Context(), "7/ada", roles))
+			}
+			Check(t, errorOf(cache.Get(t.Context(), "7/ada")))
+			if len(users.failures) != test.failures {
+				t.Errorf("failures: %q", users.failures)
+			}
+		})
+	}
+}
+
 func TestPagesThatShareAnInputAreKept(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		options := OptionsFor(StartMemory(t))
