@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -42,9 +41,7 @@ type clientCore interface {
 	Flush(ctx context.Context) error
 	Forget(ctx context.Context, keys ...string) error
 	Health() Health
-	HealthHandler() http.Handler
 	Invalidate(ctx context.Context, keys ...string) error
-	InvalidatePrefix(ctx context.Context, prefix string) error
 	MaxStaleness() time.Duration
 	Rueidis() (rueidis.Client, error)
 	SetBypass(ctx context.Context, cache string, b Bypass) error
@@ -52,9 +49,9 @@ type clientCore interface {
 	Stats() Stats
 }
 
-// clientOf returns the implementation of a Client, or nil for nil.
+// clientOf returns the implementation of a Client, or nil for a nil or zero Client.
 func clientOf(c *Client) *client {
-	if c == nil {
+	if c == nil || c.core == nil {
 		return nil
 	}
 	return c.core.(*client)

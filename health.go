@@ -198,9 +198,8 @@ func lacksLoader(entry *node.Cache) bool {
 // be left. A cache lacks a loader only if this node has read it without one, and never with GetFunc. So a new node
 // without loaders answers 200 until its first read. The field "ready" says whether L1 is coherent. Neither state is a
 // reason to restart a node.
-func (c *Client) HealthHandler() http.Handler { return c.core.HealthHandler() }
-
-func (c *client) HealthHandler() http.Handler {
+func (c *Client) HealthHandler() http.Handler {
+	// Only a request uses c, so a program may build its routes without an open client.
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !onlyReads(w, r) {
 			return

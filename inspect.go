@@ -347,8 +347,8 @@ func (e compared) MarshalJSON() ([]byte, error) {
 //
 //go:noinline
 func InspectHandler(client *Client) http.Handler {
-	c := clientOf(client)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		c := clientOf(client)
 		switch query := r.URL.Query(); {
 		case !onlyReads(w, r):
 		case query.Has("cache"):

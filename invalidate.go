@@ -139,8 +139,10 @@ func itemsOf(t *tagged, keys []string) (items []string, indexes []int) {
 // This node clears all of L1. Without Redis, or with RequireBus, all nodes do. A Tagged cache of this client loses all
 // its items, even if prefix names only some of them. Other nodes also drop their fail-safe values of the caches that
 // this client has. What Invalidate says about ctx and errors applies.
+//
+//go:noinline
 func (c *Client) InvalidatePrefix(ctx context.Context, prefix string) error {
-	return c.core.InvalidatePrefix(ctx, prefix)
+	return clientOf(c).InvalidatePrefix(ctx, prefix)
 }
 
 func (c *client) InvalidatePrefix(ctx context.Context, prefix string) error {

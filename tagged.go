@@ -134,6 +134,9 @@ func (t *Tagged[V]) Set(ctx context.Context, key string, value V, options ...Wri
 
 // SetMany is [Cache.SetMany].
 func (t *Tagged[V]) SetMany(ctx context.Context, items map[string]V, options ...WriteOption) error {
+	if len(items) == 0 {
+		return nil
+	}
 	return t.core.setMany(ctx, erased.OfMap(items), options)
 }
 

@@ -112,6 +112,9 @@ func (t *tagged) openGenerations(client *client, notFound error) error {
 		NotFound: notFound,
 	}
 	index.Renew = func(ctx context.Context, tagNames []string) error {
+		if len(tagNames) == 0 {
+			return nil
+		}
 		generations := make(map[string]erased.Value, len(tagNames))
 		for _, name := range tagNames {
 			generations[name] = erased.Of(new(tags.NewGeneration()))
@@ -308,9 +311,6 @@ func (t *tagged) set(ctx context.Context, key string, value erased.Value, option
 }
 
 func (t *tagged) setMany(ctx context.Context, items map[string]erased.Value, options []WriteOption) error {
-	if len(items) == 0 {
-		return nil
-	}
 	keys, values := split(items)
 	setMany := func(locations []string, values []erased.Value, ttl time.Duration) ([]error, error) {
 		return t.items.writes.SetMany(ctx, locations, values, ttl)

@@ -69,13 +69,13 @@ func (c *cache) set(ctx context.Context, key string, value erased.Value, options
 // SetMany is Set for several items, in as few round trips as their size allows. With Config.Store it writes several at
 // a time, and starts no further item after ctx has ended. If some items fail, the error joins a KeyError for each.
 func (c *Cache[V]) SetMany(ctx context.Context, items map[string]V, options ...WriteOption) error {
+	if len(items) == 0 {
+		return nil
+	}
 	return c.core.setMany(ctx, erased.OfMap(items), options)
 }
 
 func (c *cache) setMany(ctx context.Context, items map[string]erased.Value, options []WriteOption) error {
-	if len(items) == 0 {
-		return nil
-	}
 	keys, values := split(items)
 	if c.writes.Store != nil {
 		failures := make([]error, len(keys))

@@ -203,7 +203,12 @@ func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 }
 
 // Name returns Config.Name.
-func (c *Cache[K, V]) Name() string { return c.core.name() }
+func (c *Cache[K, V]) Name() string {
+	if c.core == nil {
+		return ""
+	}
+	return c.core.name()
+}
 
 func (c *cache) name() string { return c.config.Name }
 
