@@ -4,5 +4,5 @@
 // Go compiles generic code again for each value type, in every package that mentions the cache. So this code decides
 // how long a user's builds take. To print the sizes:
 //
-//	go test -v ./test/codesize
+//	go test -tags full -v ./test/codesize
 package codesize
