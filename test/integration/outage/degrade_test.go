@@ -442,20 +442,25 @@ func TestDegradeToBroadcast(t *testing.T) {
 
 // A link that turns out to be mute is given up, and the next one is not trusted before it has proved itself.
 func TestDegradeWhenTheCanaryIsNotHeard(t *testing.T) {
-	t.Parallel()
-	v := WithCanary(t, 20*time.Millisecond, func(o *nearcache.Options) {
-		o.MaxStaleness = 100 * time.Millisecond
-		Degrading(o, time.Minute)
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		options := OptionsFor(server)
+		options.Canary, options.MaxStaleness = 20*time.Millisecond, 100*time.Millisecond
+		Degrading(&options, time.Minute)
+		client := Open(t, options)
+		cache := NewCache(t, client, nearcache.Config[string]{Codec: nearcache.String(), Load: FromSource})
+
+		server.DropPushes(true)
+		AwaitMode(t, client, nearcache.ModeTTL)
+		if reason := client.Health().Reason; !strings.Contains(reason, "Options.Canary") {
+			t.Errorf("reason %q", reason)
+		}
+		unpromised(t, server, client, cache)
+
+		server.DropPushes(false)
+		AwaitMode(t, client, nearcache.ModeTracking)
+		Warm(t, cache, "k", "of k")
 	})
-	v.Faults.DropPushes(1 << 30)
-	AwaitMode(t, v.Client, nearcache.ModeTTL)
-	if reason := v.Client.Health().Reason; !strings.Contains(reason, "Options.Canary") && !strings.Contains(reason, "caused no invalidation") {
-		t.Errorf("reason %q", reason)
-	}
-	unpromised(t, v.Server, v.Client, v.Cache)
-	v.Faults.Heal()
-	AwaitMode(t, v.Client, nearcache.ModeTracking)
-	Warm(t, v.Cache, "k", "of k")
 }
 
 // What is read all the time is refreshed in time where nothing is promised, too.
