@@ -2,13 +2,13 @@
 .DEFAULT_GOAL := help
 
 ##@ Everyday
-.PHONY: demo test test-all lint docs ci
+.PHONY: demo test test-all lint docs ci nightly
 
 ## show three nodes that keep their caches coherent
 ## REDIS_ADDR=host:port uses a running server instead of starting one
 demo:
 	@test -n "$(REDIS_ADDR)" || scripts/install redis-server redis-cli
-	@cd examples && go run ./quickstart
+	@GOFLAGS="$$(scripts/goflags)" go run -C examples -gcflags=github.com/go-nearcache/nearcache/...= ./quickstart
 
 ## test the root module, goredis and the simulation
 ## RACE=1 adds the race detector; TESTFLAGS go to go test
@@ -28,9 +28,13 @@ lint:
 docs:
 	@go test -vet=off -count=1 ./test/integration/manual -run TestConfigurationPage -update
 
-## run everything that must pass before a merge
+## run the gate: everything that must pass before a merge
 ci:
 	@.ci/run
+
+## run the slower checks that the gate leaves out
+nightly:
+	@.ci/nightly
 
 ##@ Examples
 .PHONY: live examples
@@ -102,7 +106,7 @@ drills:
 ## SEEDS (default 500), SEED (the first seed; without SEEDS, the only one),
 ## AGAINST (commits, cache-aside and per-request, with commas), SUBJECT (a commit in place of the tree)
 loads:
-	@releases=$$(scripts/releases) && GOFLAGS="$$(scripts/goflags) -trimpath" GOGC=400 go run ./test/loads \
+	@releases=$$(scripts/releases) && GOFLAGS="$$(scripts/goflags)" GOGC=400 go run ./test/loads \
 		-seed $(or $(SEED),1) -seeds $(or $(SEEDS),$(if $(SEED),1,500)) -subject '$(or $(SUBJECT),tree)' \
 		-against "$(or $(AGAINST),$$(echo "$$releases" | tail -n 2 | tr '\n' ,)cache-aside,per-request)"
 

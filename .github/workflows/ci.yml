@@ -20,7 +20,7 @@ jobs:
           cache-dependency-path: "**/go.sum"
       - run: make test RACE=1
 
-  everything:
+  gate:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
