@@ -92,7 +92,7 @@ type PanicError struct {
 }
 
 // functionLine begins the last line of PanicError.Stack. The function's name follows it. PanicError has no field for
-// the name, because a new field would break users' unkeyed struct literals.
+// the name, because programs build this small struct without field names. CONTRIBUTING.md says which structs may grow.
 const functionLine = "nearcache called "
 
 func (e *PanicError) Error() string {
