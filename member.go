@@ -54,6 +54,7 @@ func (m *member) attach(client *client, config erasedConfig, role tagRole) {
 		m.feed.itemPrefix = strings.TrimSuffix(m.Keys.Prefix, itemsPrefix)
 		m.entry.ItemKey = m.feed.itemKey
 		m.entry.Translate = role.items.index.Translate
+		m.entry.Locations = role.items.index
 	}
 	m.Events = &m.feed
 	m.Registry = role.registry
@@ -167,6 +168,7 @@ func (m *member) newWriter(client *client, config erasedConfig, role tagRole) *w
 		Remove:        config.safeRemove(),
 		Logger:        n.Logger,
 		NoRedis:       n.NoRedis,
+		Generations:   role.generations,
 		Pushes:        &n.Pushes,
 		LoaderInfo:    &m.entry.LoaderInfo,
 		LeaseTTL:      m.LeaseTTL(),

@@ -390,8 +390,9 @@ func (c *client) observe(snapshot *telemetry.Snapshot) {
 	}
 	waiting := c.node.Remote.Waiting()
 	snapshot.Undelivered = telemetry.Undelivered{
-		Waiting: int64(waiting.Keys + waiting.Prefixes),
-		Lost:    int64(waiting.Lost),
+		Waiting:  int64(waiting.Keys + waiting.Prefixes),
+		Lost:     int64(waiting.Lost),
+		Repeated: int64(c.node.Remote.Acknowledged.Repeated.Load()),
 	}
 	if !waiting.Since.IsZero() {
 		snapshot.Undelivered.Age = time.Since(waiting.Since)

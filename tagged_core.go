@@ -34,6 +34,7 @@ type tagged struct {
 // Other caches have the zero value.
 type tagRole struct {
 	generations bool
+	itemsLoad   bool // with generations: the cache of the items has Load or LoadMany
 	items       *tagged
 	registry    readthrough.Registry
 }
@@ -134,7 +135,7 @@ func (t *tagged) openGenerations(client *client, notFound error) error {
 	if client.node.NoRedis {
 		index.Renew, config.Load = c.deleteMany, index.LoadLocal
 	}
-	if err := c.open(client, erase(config), tagRole{generations: true}); err != nil {
+	if err := c.open(client, erase(config), tagRole{generations: true, itemsLoad: index.Restores}); err != nil {
 		return err
 	}
 	c.reads.Missed = t.noteTagMiss

@@ -53,6 +53,7 @@
 //	nearcache.undelivered.count*         updowncounter {invalidation}
 //	nearcache.undelivered.age*           gauge s
 //	nearcache.undelivered.lost*          counter {invalidation}
+//	nearcache.undelivered.repeated*      counter {invalidation}
 //	nearcache.source.age*                gauge s
 //	nearcache.source.failures*           counter {failure}
 //	nearcache.source.unclaimed*          updowncounter {change}

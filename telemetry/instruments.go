@@ -72,6 +72,7 @@ type instruments struct {
 	undelivered    metric.Int64ObservableUpDownCounter
 	undeliveredAge metric.Float64ObservableGauge
 	lost           metric.Int64ObservableCounter
+	repeated       metric.Int64ObservableCounter
 	sourceAge      metric.Float64ObservableGauge
 	sourceFailures metric.Int64ObservableCounter
 	unclaimed      metric.Int64ObservableUpDownCounter
@@ -151,6 +152,8 @@ func (i *instruments) create(meter metric.Meter) error {
 		"Age of the oldest pending invalidation.")
 	i.lost = m.observableCounter("nearcache.undelivered.lost", "{invalidation}",
 		"Invalidations that were dropped because too many were pending.")
+	i.repeated = m.observableCounter("nearcache.undelivered.repeated", "{invalidation}",
+		"Acknowledged invalidations that were queued again, because a failover or a restart may have lost them.")
 	i.sourceAge = m.observableGauge("nearcache.source.age", "s",
 		"Age of the oldest change of the database that no relay has delivered.")
 	i.sourceFailures = m.observableCounter("nearcache.source.failures", "{failure}",

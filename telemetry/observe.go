@@ -143,6 +143,8 @@ type Undelivered struct {
 	Waiting int64         // nearcache.undelivered.count
 	Age     time.Duration // nearcache.undelivered.age: of the oldest pending invalidation, or 0
 	Lost    int64         // nearcache.undelivered.lost: dropped because too many were pending
+
+	Repeated int64 // nearcache.undelivered.repeated: acknowledged, and queued again after a failover or a restart
 }
 
 // Source is the state of the relays, which turn a database's changes into invalidations (see package source).

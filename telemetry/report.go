@@ -23,6 +23,7 @@ func (o *observer) report(to metric.Observer, s *Snapshot) {
 	r.count(r.undelivered, s.Undelivered.Waiting)
 	r.gauge(r.undeliveredAge, s.Undelivered.Age.Seconds())
 	r.count(r.lost, s.Undelivered.Lost)
+	r.count(r.repeated, s.Undelivered.Repeated)
 	if s.Source.Relays > 0 {
 		r.gauge(r.sourceAge, s.Source.Age.Seconds())
 		r.count(r.sourceFailures, s.Source.Failures)

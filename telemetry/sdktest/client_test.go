@@ -559,6 +559,7 @@ func TestEventsOfTrouble(t *testing.T) {
 	}
 	f.server.Do(t, "ACL", "SETUSER", "default", "+set")
 
+	check(t, n.users.Delete(t.Context(), "acknowledged"))
 	f.server.Kill()
 	if err := n.users.Delete(t.Context(), "1"); !errors.Is(err, nearcache.ErrPending) {
 		t.Errorf("a deletion while Redis is away: %v", err)
@@ -573,6 +574,7 @@ func TestEventsOfTrouble(t *testing.T) {
 	})
 	check(t, f.server.Restart(t.Context()))
 	eventually(t, "Redis has taken what waited", func() bool { return n.value("nearcache.undelivered.count") == 0 })
+	eventually(t, "the restart has caused a repeat", func() bool { return n.value("nearcache.undelivered.repeated") > 0 })
 }
 
 // A failingOutbox is a database that is unavailable.

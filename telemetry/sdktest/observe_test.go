@@ -30,7 +30,7 @@ func full(s *telemetry.Snapshot) {
 		Shadow: telemetry.Shadow{Enabled: true, Same: 46, Different: 47, Unresolved: 48, Skipped: 49},
 	})
 	s.Refusals = append(s.Refusals, telemetry.Refusal{Server: telemetry.Server{Address: "127.0.0.1", Port: 6379}, Reason: "memory", Operation: "write"})
-	s.Undelivered = telemetry.Undelivered{Waiting: 50, Age: 51 * time.Second, Lost: 52}
+	s.Undelivered = telemetry.Undelivered{Waiting: 50, Age: 51 * time.Second, Lost: 52, Repeated: 152}
 	s.Source = telemetry.Source{Relays: 1, Age: 53 * time.Second, Failures: 54, Unclaimed: 55, Problems: 56}
 	s.Store = telemetry.StoreSnapshot{
 		Items:     16,
@@ -113,6 +113,7 @@ nearcache.refusals updowncounter {refusal} {nearcache.name=CLIENT nearcache.oper
 nearcache.undelivered.count updowncounter {invalidation} {nearcache.name=CLIENT} 50
 nearcache.undelivered.age gauge s {nearcache.name=CLIENT} 51
 nearcache.undelivered.lost counter {invalidation} {nearcache.name=CLIENT} 52
+nearcache.undelivered.repeated counter {invalidation} {nearcache.name=CLIENT} 152
 nearcache.source.age gauge s {nearcache.name=CLIENT} 53
 nearcache.source.failures counter {failure} {nearcache.name=CLIENT} 54
 nearcache.source.unclaimed updowncounter {change} {nearcache.name=CLIENT} 55
@@ -161,7 +162,7 @@ func TestZeroesAreReportedFromTheStart(t *testing.T) {
 		}
 		zeroes++
 	}
-	if want := 15 + 1 + 1 + 3 + 6 + 3 + 2 + 6 + 2 + 3 + 3 + 4; zeroes != want {
+	if want := 15 + 1 + 1 + 3 + 6 + 3 + 2 + 6 + 2 + 3 + 4 + 4; zeroes != want {
 		t.Errorf("%d series of a client that did nothing, want %d", zeroes, want)
 	}
 }

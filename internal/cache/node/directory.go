@@ -41,6 +41,12 @@ type Typed interface {
 	SetWatched(watched bool) // see Watcher.Watch
 }
 
+// Locations identifies the items of a Tagged cache, whose Redis keys change with their tags: see tags.Index.
+type Locations interface {
+	NameOf(full string) (name string, ok bool)
+	Finder(full string) func(context.Context) (string, error)
+}
+
 // A Cache is an entry of the directory.
 type Cache struct {
 	Name, Prefix string
@@ -50,6 +56,13 @@ type Cache struct {
 
 	LoaderInfo      LoaderInfo
 	LagTTL, GoneTTL time.Duration // the TTLs of the tombstones for SourceLag and FailSafe; 0 for none
+
+	// Reloads means that the user's Config has Load or LoadMany, so invalidations are repeated after a failover. Unlike
+	// LoaderInfo.Configured, it is false for the generations of a Tagged cache without them.
+	Reloads bool
+
+	// Locations is nil unless the cache holds the items of a Tagged.
+	Locations Locations
 
 	// ItemKey turns a Redis key into the key that reports show to operators. It is nil if the two are the same.
 	ItemKey func(full string) string

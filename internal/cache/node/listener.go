@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/peers"
@@ -75,6 +76,25 @@ func (l *listener) Emptied(chosen func(prefix string) bool) (emptied []l2.Emptie
 		}
 	}
 	return emptied
+}
+
+func (l *listener) Repeatable(key string) (name string, ok bool) {
+	c := l.Caches.holder(key)
+	hasNoFailover := l.Embedded != nil
+	switch {
+	case c == nil || !c.Reloads || hasNoFailover || strings.Contains(key, l2.ReservedPrefix):
+		return "", false
+	case c.Locations != nil:
+		return c.Locations.NameOf(key)
+	}
+	return key, true
+}
+
+func (l *listener) Finder(key string) func(context.Context) (string, error) {
+	if c := l.Caches.holder(key); c != nil && c.Locations != nil {
+		return c.Locations.Finder(key)
+	}
+	return nil
 }
 
 func (l *listener) PrefixOf(key string) string {

@@ -285,6 +285,7 @@ func (n *Node) Close(ctx context.Context) error {
 	overdue, cancel := outlast(ctx, n.RemoteTimeout)
 	defer cancel()
 	stopping := joinNew(ctx, n.Mirrors.close(ctx), n.Background.Stop(ctx))
+	n.Remote.Acknowledged.Close(ctx)
 	unfinished := errors.Join(
 		n.Work.Close(ctx, grace),
 		n.Remote.Undelivered.Close(ctx, graceOver),

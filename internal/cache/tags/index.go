@@ -45,6 +45,7 @@ type Redis interface {
 	QueueLookup(name string, find func(context.Context) (string, error)) (queued bool)
 	QueueTranslated(name string, find func(context.Context) (string, error))
 	SendPendingNamed(ctx context.Context, keys []string, name func(string) string, deliver bool) []error
+	Overwrite(keys []string, write func() []error) []error
 	HasPending() bool
 	CircuitOpen(key string) bool
 }

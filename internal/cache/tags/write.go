@@ -46,6 +46,16 @@ func (x *Index) Write(ctx context.Context, change Change, keys []string, ttls []
 	if err != nil {
 		return nil, err
 	}
+	write := func() ([]error, error) { return x.write(ctx, change, keys, taggings, ttls, do) }
+	if change == Touch {
+		return write()
+	}
+	return x.overwrite(keys, taggings, write)
+}
+
+// write is Write for items with valid tags.
+func (x *Index) write(ctx context.Context, change Change, keys, taggings []string, ttls []time.Duration,
+	do func(locations []string, indexes []int) ([]error, error)) (failures []error, err error) {
 	var registered []l2.Reply
 	unregistered := make([]error, len(keys))
 	var asking sync.WaitGroup
@@ -123,11 +133,7 @@ func (x *Index) deleteLater(key string, cause error) error {
 func (x *Index) queueDeletion(key string) (queued bool) {
 	x.changes.Add(1) // so that reads in an outage stop finding the old value: see throwaway
 	key = strings.Clone(key)
-	queued = x.Redis.QueueLookup(x.itemName(key), func(ctx context.Context) (string, error) {
-		found, generations, err := x.findForDeletion(ctx, key)
-		_ = x.announceGenerations(ctx, generations) // a failed announcement is queued and repeated
-		return found, err
-	})
+	queued = x.Redis.QueueLookup(x.itemName(key), x.finderOf(key))
 	x.evictGenerations(key)
 	return queued
 }

@@ -127,7 +127,12 @@ func (w *Writer) swap(
 	ctx context.Context, key string, lock *l2.Lock, old l2.Reply, value erased.Value, s *Encoded,
 ) (swapped, stored bool, err error) {
 	if w.Store == nil {
-		swapped, err = w.replace(ctx, key, old, s.Setting)
+		w.Redis.Overwrite([]string{w.Keys.Full(key)}, func() Failures {
+			if swapped, err = w.replace(ctx, key, old, s.Setting); !swapped {
+				return one(errs.ErrConflict)
+			}
+			return nil
+		})
 		return swapped, false, err
 	}
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))

@@ -37,6 +37,8 @@ type Redis interface {
 	DeleteWithTombstones(ctx context.Context, keys []string, goneTTL time.Duration) []error
 	TryPending(ctx context.Context, keys []string)
 	QueueDelete(key string) (queued bool)
+	Invalidate(keys []string, goneTTL time.Duration, write func() []error) []error
+	Overwrite(keys []string, write func() []error) []error
 	RunDetached(ctx context.Context, do func(context.Context) error) error
 }
 
@@ -98,6 +100,9 @@ type Writer struct {
 	Logger   *slog.Logger
 
 	NoRedis bool // the client has no Redis, so a write caches nothing and only invalidates
+
+	// Generations means that the values are the generations of tags, so that SetMany is an invalidation.
+	Generations bool
 
 	LeaseTTL, RemoteTimeout time.Duration
 
@@ -191,7 +196,7 @@ func (w *Writer) Set(ctx context.Context, key string, value erased.Value, overri
 		case w.NoRedis || s.TTL == 0:
 			err = w.delete(ctx, full[0])
 		default:
-			err = w.put(ctx, full[0], s.Setting)
+			return w.Redis.Overwrite(full, func() Failures { return one(w.put(ctx, full[0], s.Setting)) })
 		}
 		return one(err)
 	})
@@ -209,10 +214,14 @@ func (w *Writer) SetMany(ctx context.Context, keys []string, values []erased.Val
 		settings[i] = s.Setting
 	}
 	return w.withLocalEviction(ctx, keys, func(full []string) Failures {
-		if w.NoRedis {
+		put := func() Failures { return w.putMany(ctx, full, settings) }
+		switch {
+		case w.NoRedis:
 			return nil
+		case w.Generations:
+			return w.Redis.Invalidate(full, 0, put)
 		}
-		return w.putMany(ctx, full, settings)
+		return w.Redis.Overwrite(full, put)
 	})
 }
 

@@ -68,6 +68,10 @@ func (f *fake) Release(context.Context, string, string, *l2.Reply) { _ = f.step(
 
 func (f *fake) Mark(context.Context, string, string, time.Duration) error { return f.step("mark") }
 
+func (f *fake) Overwrite(_ []string, write func() []error) []error { return write() }
+
+func (f *fake) Invalidate(_ []string, _ time.Duration, write func() []error) []error { return write() }
+
 // TryPending is no step, because it only hastens "delete-later".
 func (f *fake) TryPending(context.Context, []string) {}
 

@@ -72,6 +72,11 @@ func (r *Store) DeleteWithTombstones(ctx context.Context, keys []string, gone ti
 	if !r.hasRedis() { // a client without Redis only announces the keys on the bus
 		return nil
 	}
+	return r.Invalidate(keys, gone, func() []error { return r.deleteOrQueue(ctx, keys, gone) })
+}
+
+// deleteOrQueue is DeleteWithTombstones without the record for a failover.
+func (r *Store) deleteOrQueue(ctx context.Context, keys []string, gone time.Duration) []error {
 	if ctx.Done() != nil && ctx.Err() == nil && gone == 0 && len(keys) == 1 {
 		sent, err := r.deleteInline(ctx, keys[0])
 		if err != nil {

@@ -1,9 +1,9 @@
 // Package l2 implements the Redis tier (L2) of the typed caches: fetches, leases, writes and deletions. A key holds a
 // value, the lease of a running load, or a not-found marker. Values are opaque bytes here.
 //
-// [Store] reads, writes and deletes keys. Its parts are [Leases], [Lock], [Tombstones], [Scanner], [Undelivered] and
-// [Pending]. Package servers picks the server, package send sends the commands, and package lua has the scripts. Calls
-// to the layer above go through [Caches].
+// [Store] reads, writes and deletes keys. Its parts are [Leases], [Lock], [Tombstones], [Scanner], [Undelivered],
+// [Pending] and [Acknowledged]. Package servers picks the server, package send sends the commands, and package lua has
+// the scripts. Calls to the layer above go through [Caches].
 //
 // Invariants:
 //
@@ -14,4 +14,5 @@
 //     cache can load the item again, a failed write is queued as a deletion of its key: a pending deletion.
 //   - Only a call or an outbox row that names a prefix deletes by prefix. A full queue loses the deletion instead.
 //   - A pending deletion is sent before the key's next read or write: see SendPending and AwaitDeletes.
+//   - After a failover, recent invalidations become pending deletions again, if a loader can restore their keys.
 package l2

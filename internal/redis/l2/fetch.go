@@ -29,6 +29,7 @@ type Store struct {
 	Unannounced Undelivered // announcements that wait for the bus
 	Pending     Pending
 
+	Acknowledged  Acknowledged
 	Registrations Registrations
 
 	deniedRenewalLog ratelimit.Limit
@@ -60,13 +61,19 @@ type Caches interface {
 	Emptied(chosen func(prefix string) bool) []Emptied
 	// PrefixOf returns the prefix of a key's cache, or "".
 	PrefixOf(key string) string
+	// Repeatable reports whether a key's invalidation may be repeated after a failover: whether an open cache can load
+	// the key again. name identifies the item. It is the key itself, except for a tagged item: see QueueLookup.
+	Repeatable(key string) (name string, ok bool)
+	// Finder returns the lookup of a tagged item's current key (see QueueLookup), or nil for any other key.
+	Finder(key string) func(context.Context) (string, error)
 }
 
 // New returns the Store of a client.
 func New(config Config) *Store {
 	r := &Store{Config: config, Announcer: pushed{}}
 	r.Leases.store, r.Tombstones.store, r.Scanner.store, r.Pending.store = r, r, r, r
-	r.Registrations.store = r
+	r.Registrations.store, r.Acknowledged.store = r, r
+	r.Acknowledged.running, r.Acknowledged.stop = context.WithCancel(context.Background())
 	r.Holders.store, r.Holders.id = r, rand.Text()[:holderIDLength]
 	for _, u := range []*Undelivered{&r.Undelivered, &r.Unannounced} {
 		u.store, u.keys, u.prefixes = r, make(map[string]*pendingKey), make(map[string]*pendingPrefix)

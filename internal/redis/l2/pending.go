@@ -181,12 +181,14 @@ func (p *Pending) deliver(ctx context.Context, due []deletion) []error {
 		}
 		indexes[key] = append(indexes[key], i)
 	}
+	origins := p.store.Acknowledged.originsOf(keys)
 	results := p.store.deleteByShard(ctx, keys, extra)
 	if len(announced) > 0 && slices.Contains(results, nil) {
 		p.store.announceLater(announced...)
 	}
 	for n, err := range results {
 		if err == nil {
+			p.store.Acknowledged.remember(keys[n], extra.queued[keys[n]].gone, origins[n])
 			p.store.Caches.Forget(keys[n])
 		}
 		for _, i := range indexes[keys[n]] {

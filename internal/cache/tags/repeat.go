@@ -1,0 +1,66 @@
+package tags
+
+import (
+	"context"
+	"errors"
+	"slices"
+)
+
+// This file adapts the repeat of invalidations after a failover (see l2.Acknowledged) to tags. An item's deletion is
+// repeated under the generations that the new primary holds, not at its original location. Otherwise:
+//
+//  1. A tag gets a new generation, and an item is deleted under it.
+//  2. A failover restores the old generation, under which the item has its old value.
+//  3. The repeat deletes the item under the lost generation.
+
+// NameOf returns what identifies the item at a Redis key, whatever its generations are. It reports false if the key is
+// no location.
+func (x *Index) NameOf(full string) (name string, ok bool) {
+	location := full[len(x.Items.Prefix):]
+	if len(location) <= LocationBytes {
+		return "", false
+	}
+	return x.itemName(KeyOf(location)), true
+}
+
+// Finder returns a function that finds the current Redis key of the item at a key that NameOf accepts.
+func (x *Index) Finder(full string) func(context.Context) (string, error) {
+	return x.finderOf(KeyOf(full[len(x.Items.Prefix):]))
+}
+
+// finderOf returns the lookup for a pending deletion of an item.
+func (x *Index) finderOf(key string) func(context.Context) (string, error) {
+	return func(ctx context.Context) (string, error) {
+		found, generations, err := x.findForDeletion(ctx, key)
+		_ = x.announceGenerations(ctx, generations) // a failed announcement is queued and repeated
+		return found, err
+	}
+}
+
+// errUnwritten means that no item with a tag was written.
+var errUnwritten = errors.New("nearcache: nothing was written")
+
+// overwrite runs a plain write of items. No earlier invalidation of a written item, or of one of its tags, is repeated
+// afterwards: see l2.Store.Overwrite. taggings has the tags of each item.
+func (x *Index) overwrite(keys, taggings []string, write func() ([]error, error)) (failures []error, err error) {
+	var guarded []string
+	var owners []int // for each guarded key, the index of its item
+	for i, key := range keys {
+		guarded = append(guarded, x.Items.Full(Generation{}.Locate(key)))
+		for _, name := range namesIn(taggings[i]) {
+			guarded = append(guarded, x.TagKeys.Full(name))
+		}
+		owners = append(owners, slices.Repeat([]int{i}, len(guarded)-len(owners))...)
+	}
+	x.Redis.Overwrite(guarded, func() []error {
+		failures, err = write()
+		results := make([]error, len(guarded))
+		for n, i := range owners {
+			if err != nil || failures[i] != nil {
+				results[n] = errUnwritten
+			}
+		}
+		return results
+	})
+	return failures, err
+}

@@ -1,0 +1,253 @@
+package l2
+
+import (
+	"container/list"
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// Acknowledged remembers the invalidations that Redis has recently acknowledged, so that failover.go can repeat them.
+// Redis replicates asynchronously, so without the repeat:
+//
+//  1. The primary acknowledges DEL k, and is replaced before its replica has received that command.
+//  2. The new primary still holds the old value of k, and every node serves it until its TTL ends.
+//
+// A repeat is always a deletion, so only keys that a loader can restore are remembered: see Caches.Repeatable.
+type Acknowledged struct {
+	Repeated atomic.Uint64 // invalidations that were queued again, since Open
+
+	store    *Store
+	count    atomic.Int64    // len(byName); while it is 0, plain writes skip the lock
+	running  context.Context // ends with Close
+	stop     context.CancelFunc
+	watchers sync.WaitGroup
+
+	mu       sync.Mutex // taken before Undelivered.mu
+	byName   map[string]*invalidation
+	journals map[origin]*journal
+	bytes    int // the total of invalidation.size
+}
+
+// rememberedLimit bounds the invalidations of a node. Each takes up to 200 bytes besides its key.
+var rememberedLimit = queueLimit{keys: 100_000, bytes: 16 << 20}
+
+// An origin is the process of a primary that a command is sent to. runID is "" if it is unknown.
+type origin struct {
+	server *servers.Server
+	runID  string
+}
+
+// An invalidation is the latest acknowledged invalidation of an item.
+type invalidation struct {
+	key, name string             // see Caches.Repeatable
+	at        localcache.Instant // after the acknowledgement
+	gone      time.Duration      // see DeleteWithTombstones
+	writers   int                // running plain writes, which delay the repeat: see Store.Overwrite
+
+	journal *journal
+	element *list.Element
+}
+
+func (i *invalidation) size() int {
+	if i.name == i.key {
+		return len(i.key)
+	}
+	return len(i.key) + len(i.name)
+}
+
+// A journal holds the invalidations of one origin. Acknowledged.mu guards it.
+type journal struct {
+	origin
+	invalidations list.List // oldest first
+	lastKey       string    // after a failover, the owner of this key is the successor
+
+	dropped     bool               // an invalidation that a failover can still lose was dropped because of a limit
+	lastDropped localcache.Instant // when the newest of those was acknowledged
+}
+
+// oldest returns the journal's oldest invalidation, or nil.
+func (j *journal) oldest() *invalidation {
+	if front := j.invalidations.Front(); front != nil {
+		return front.Value.(*invalidation)
+	}
+	return nil
+}
+
+// Invalidate runs a write that makes old values of keys unreachable, and remembers the keys for which it succeeds. write
+// returns nil, or one result per key. For gone, see DeleteWithTombstones.
+func (r *Store) Invalidate(keys []string, gone time.Duration, write func() []error) []error {
+	origins := r.Acknowledged.originsOf(keys)
+	failures := write()
+	for i, key := range keys {
+		if failures == nil || failures[i] == nil {
+			r.Acknowledged.remember(key, gone, origins[i])
+		}
+	}
+	return failures
+}
+
+// Overwrite runs a plain write, whose values may exist only in Redis. It forgets the invalidations of the keys for which
+// the write succeeds, because a repeat would delete those values. write returns nil, or one result per key.
+//
+// The invalidations are not repeated while the write runs. One that was repeated earlier is pending, and so precedes
+// the write: see Pending.AwaitDeletes.
+func (r *Store) Overwrite(keys []string, write func() []error) []error {
+	a := &r.Acknowledged
+	defer a.release(a.hold(keys))
+	failures := write()
+	for i, key := range keys {
+		if failures == nil || failures[i] == nil {
+			a.forget(key)
+		}
+	}
+	return failures
+}
+
+// originsOf returns the processes that commands for keys are about to reach. Call it before sending them. If a failover
+// overlaps a command, the former primary may have acknowledged it.
+func (a *Acknowledged) originsOf(keys []string) []origin {
+	var last origin
+	return lists.Map(keys, func(key string) origin {
+		if s := a.store.Servers.Of("", key); s != last.server {
+			last = origin{server: s, runID: s.RunID()}
+		}
+		return last
+	})
+}
+
+// remember records an acknowledged invalidation, if its key can be repeated.
+func (a *Acknowledged) remember(key string, gone time.Duration, from origin) {
+	name, ok := a.store.Caches.Repeatable(key)
+	if !ok {
+		return
+	}
+	if from.runID == "" { // the command may have opened the first connection
+		from.runID = from.server.RunID()
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.running.Err() != nil {
+		return
+	}
+	j := a.journalOf(from)
+	latest := &invalidation{key: key, name: name, at: localcache.Now(), gone: gone, journal: j}
+	if earlier := a.byName[name]; earlier != nil {
+		latest.gone = max(gone, earlier.gone) // a failover may lose the tombstone of an earlier Forget too
+		a.remove(earlier)
+	}
+	a.add(latest)
+	for len(a.byName) > rememberedLimit.keys || a.bytes > rememberedLimit.bytes {
+		a.drop(a.longestJournal().oldest())
+	}
+}
+
+// journalOf returns the journal of an origin, and starts its watcher if it is new. The caller holds the lock.
+func (a *Acknowledged) journalOf(from origin) *journal {
+	j := a.journals[from]
+	if j == nil {
+		j = &journal{origin: from}
+		lists.Put(&a.journals, from, j)
+		w := &watcher{Acknowledged: a, journal: j}
+		a.watchers.Go(func() { w.run(a.running) })
+	}
+	return j
+}
+
+// longestJournal returns the journal that gives way at the limit. So a busy shard does not displace the few keys of an
+// unreachable one. The caller holds the lock.
+func (a *Acknowledged) longestJournal() (longest *journal) {
+	for _, j := range a.journals {
+		if longest == nil || j.invalidations.Len() > longest.invalidations.Len() {
+			longest = j
+		}
+	}
+	return longest
+}
+
+// add inserts an invalidation. The caller holds the lock.
+func (a *Acknowledged) add(i *invalidation) {
+	i.element = i.journal.invalidations.PushBack(i)
+	i.journal.lastKey = i.key
+	lists.Put(&a.byName, i.name, i)
+	a.bytes += i.size()
+	a.count.Add(1)
+}
+
+// remove undoes add. The caller holds the lock.
+func (a *Acknowledged) remove(i *invalidation) {
+	i.journal.invalidations.Remove(i.element)
+	delete(a.byName, i.name)
+	a.bytes -= i.size()
+	a.count.Add(-1)
+}
+
+// drop removes a journal's oldest invalidation, although a failover can still lose it. The caller holds the lock.
+func (a *Acknowledged) drop(oldest *invalidation) {
+	oldest.journal.dropped = true
+	oldest.journal.lastDropped = oldest.at
+	a.remove(oldest)
+}
+
+// withInvalidation calls do under the lock, if an invalidation of the key's item is remembered.
+func (a *Acknowledged) withInvalidation(key string, do func(*invalidation)) {
+	if a.count.Load() == 0 {
+		return
+	}
+	name, ok := a.store.Caches.Repeatable(key)
+	if !ok {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if i := a.byName[name]; i != nil {
+		do(i)
+	}
+}
+
+func (a *Acknowledged) forget(key string) { a.withInvalidation(key, a.remove) }
+
+// hold keeps the invalidations of keys from being repeated until release.
+func (a *Acknowledged) hold(keys []string) (held []*invalidation) {
+	for _, key := range keys {
+		a.withInvalidation(key, func(i *invalidation) {
+			i.writers++
+			held = append(held, i)
+		})
+	}
+	return held
+}
+
+func (a *Acknowledged) release(held []*invalidation) {
+	if len(held) == 0 {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, i := range held {
+		i.writers--
+	}
+}
+
+// Close forgets all invalidations, and repeats none afterwards. Call it before Undelivered.Close. It waits for the
+// watchers until ctx ends, because a log handler may block one.
+func (a *Acknowledged) Close(ctx context.Context) {
+	a.mu.Lock()
+	a.stop()
+	for _, i := range a.byName {
+		a.remove(i)
+	}
+	a.mu.Unlock()
+	ended := make(chan struct{})
+	go func() {
+		a.watchers.Wait()
+		close(ended)
+	}()
+	_ = background.Wait(ctx, ended) // nothing is lost if a watcher ends later
+}
