@@ -186,7 +186,7 @@ func newPipeline(client *client, config erasedConfig, keys keycodec.Space, m *me
 		Errors:             m.absence,
 		Values:             config.values,
 		Codec:              codecOf(config, keys, client.options),
-		Expiry:             config.expiry(m),
+		Expiry:             expiryOf(config, m),
 		Load:               config.loader,
 		LoadMany:           config.safeLoadMany(),
 		LoadTimeout:        config.LoadTimeout,

@@ -540,7 +540,8 @@ func (s Shadow) rules(loads bool) []rule {
 
 func (c erasedConfig) loads() bool { return c.loader != nil || c.LoadMany != nil }
 
-func (c erasedConfig) expiry(m *member) *expiry.Policy {
+// expiryOf is not a method, or the user's package would compile the types inside a member: see cacheCore.
+func expiryOf(c erasedConfig, m *member) *expiry.Policy {
 	return &expiry.Policy{
 		TTL:                  c.TTL,
 		LocalTTL:             c.LocalTTL,
