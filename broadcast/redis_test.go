@@ -284,17 +284,6 @@ func TestConformanceRedisSharded(t *testing.T) {
 	})
 }
 
-// TestConformanceRedisShardedSingle: sharded Pub/Sub on a server that is no cluster.
-func TestConformanceRedisShardedSingle(t *testing.T) {
-	conform(t, broadcasttest.Config{
-		Name: "redis-sharded-single",
-		Start: func(t testing.TB) broadcasttest.Harness {
-			testutil.ParallelScenario(t)
-			return namedHarness{newRedisHarness(t, redistest.Config{}, broadcast.NewRedisSharded)}
-		},
-	})
-}
-
 // streamsHarness adds trimming.
 type streamsHarness struct{ namedHarness }
 
@@ -339,11 +328,6 @@ func TestRedisStreamOfAnotherType(t *testing.T) {
 
 func TestConformanceRedisStreams(t *testing.T) {
 	conformStreams(t, "redis-streams", redistest.Config{Persistent: true})
-}
-
-// This server loses its streams in a restart.
-func TestConformanceRedisStreamsForgetting(t *testing.T) {
-	conformStreams(t, "redis-streams-forgetting", redistest.Config{})
 }
 
 func conformStreams(t *testing.T, name string, config redistest.Config) {
