@@ -51,7 +51,7 @@ func (c *cache) get(ctx context.Context, key string, o readthrough.Options) (*re
 		q = p.QueryAt(ctx, o, now)
 	}
 	found, result := p.View.Get(hash, q.Began, q.NotBefore)
-	if result == localcache.Hit && !found.Absent {
+	if readthrough.IsHit(found, result) {
 		if p.NeedsHooks(q, found) {
 			p.AfterHit(ctx, readthrough.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q, nil)
 		}

@@ -20,7 +20,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
-	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // tagged implements taggedCore.
@@ -234,7 +233,7 @@ func (t *tagged) read(
 		q = p.QueryAt(ctx, reader.Options, place.At)
 	}
 	found, result := p.View.Get(hash, q.Began, q.NotBefore)
-	if result == localcache.Hit && !found.Absent && !p.NeedsHooks(q, found) {
+	if readthrough.IsHit(found, result) && !p.NeedsHooks(q, found) {
 		hit = found
 	} else {
 		l := readthrough.Lookup{Key: place.Location(key), Hash: hash, Found: found, Result: result}

@@ -31,7 +31,7 @@ func (p *Pipeline) Cached(ctx context.Context, head, tail string, q Query) *Reco
 		hash = p.HashJoined([]byte(head), tail)
 	}
 	found, result := p.View.Get(hash, q.Began, q.NotBefore)
-	if result != localcache.Hit || found.Absent {
+	if !IsHit(found, result) {
 		p.Counts.LookedBefore.Add(1)
 		return nil
 	}

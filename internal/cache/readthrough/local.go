@@ -46,6 +46,14 @@ type Hit struct {
 	Caller Loader // the reader's own loader, or nil
 }
 
+// IsHit reports whether the first look at L1 has found a value that answers the read. A cached not-found result needs
+// the second look of Pipeline.local. IsHit must stay short enough to be inlined.
+//
+// Its callers are Pipeline.Get, GetMany and Cached, and the root package's cache.get and tagged.read.
+func IsHit(found *Record, result localcache.Result) bool {
+	return result == localcache.Hit && !found.Absent
+}
+
 // NeedsHooks reports whether a hit must be passed to Served, which is rare. Every hit runs NeedsHooks, so keep it
 // cheap.
 func (p *Pipeline) NeedsHooks(q Query, found *Record) bool {

@@ -7,7 +7,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // A Report has what a batch returns besides its items.
@@ -46,7 +45,7 @@ func (p *Pipeline) GetMany(ctx context.Context, keys []string, o Options, items 
 	for i, key := range keys {
 		hash := p.View.Key(key)
 		found, result := p.View.Get(hash, m.query.Began, m.query.NotBefore)
-		if result == localcache.Hit && !found.Absent {
+		if IsHit(found, result) {
 			if p.NeedsHooks(m.query, found) {
 				m.served(ctx, Lookup{key, hash, found, result})
 			}

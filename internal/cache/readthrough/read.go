@@ -85,7 +85,7 @@ func (p *Pipeline) Look(key string, q Query) Lookup {
 func (p *Pipeline) Get(ctx context.Context, l Lookup, q Query, caller Loader) Result {
 	batch := [1]keyRead{{Lookup: l}}
 	s := &batch[0]
-	if l.Result == localcache.Hit && !l.Found.Absent {
+	if IsHit(l.Found, l.Result) {
 		p.serve(ctx, s, q, caller)
 		p.refreshHit(ctx, l, q, caller)
 	} else if pl := p.planRead(ctx, q, caller, 1, false); p.local(ctx, &pl, q, batch[:]) > 0 {
