@@ -126,7 +126,7 @@ type cacheCore interface {
 // cache implements cacheCore.
 type cache struct {
 	// A hit reads view, switches and base, so they are adjacent in memory.
-	view     *resultView // the cache's part of L1; fill it only with config.fill, which knows the entries' real type
+	view     resultView // the cache's part of L1; only config.fill knows the entries' real type, and can fill it
 	switches readthrough.Switches
 	base     localcache.Key
 

@@ -5,6 +5,7 @@ import (
 	"reflect"
 
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/readview"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -24,7 +25,7 @@ type payload[K comparable, V any] struct {
 
 // A resultView is the L1 view of a derived cache. Each entry is really a result followed by its payload, but this type
 // names only the result, so that it needs no type parameters.
-type resultView = localcache.View[result]
+type resultView = readview.View[result]
 
 // types has the operations that depend on K and V, so that the rest of the cache needs no type parameters.
 type types struct {
@@ -40,10 +41,10 @@ type types struct {
 	hasKey    func(r *result, key any) bool
 	payloadOf func(*result) (key, value erased.Value)
 
-	newView func(local *localcache.Cache, name string) *resultView
+	newView func(local *localcache.Cache, name string) resultView
 
 	// fill stores a copy of a result with its payload.
-	fill func(*resultView, localcache.Key, localcache.Token, *result, localcache.Instant, int64) localcache.FillResult
+	fill func(resultView, localcache.Key, localcache.Token, *result, localcache.Instant, int64) localcache.FillResult
 }
 
 func typesOf[K comparable, V any](compute func(context.Context, K) (V, error)) types {
@@ -63,14 +64,12 @@ func typesOf[K comparable, V any](compute func(context.Context, K) (V, error)) t
 			p := erased.After[payload[K, V]](r)
 			return erased.Of(&p.key), erased.Of(&p.value)
 		},
-		newView: func(local *localcache.Cache, name string) *resultView {
-			return (*resultView)(localcache.NewView[stored](local, name))
-		},
+		newView: readview.NewInline[result, payload[K, V]],
 		fill: func(
-			view *resultView, k localcache.Key, t localcache.Token, r *result, deadline localcache.Instant, bytes int64,
+			view resultView, k localcache.Key, t localcache.Token, r *result, deadline localcache.Instant, bytes int64,
 		) localcache.FillResult {
 			entry := stored{Header: *r, Value: *erased.After[payload[K, V]](r)}
-			return (*localcache.View[stored])(view).Fill(k, t, entry, deadline, bytes)
+			return readview.Inline[payload[K, V]](view).Fill(k, t, entry, deadline, bytes)
 		},
 	}
 	if compute != nil {

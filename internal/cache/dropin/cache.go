@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
+	"github.com/go-nearcache/nearcache/internal/cache/readview"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -73,7 +74,7 @@ func New(config Config) *Cache {
 		servers:   config.Servers,
 		remote:    config.Remote,
 		view:      view,
-		reader:    readpolicy.Reader[*entry]{Rules: config.Rules, View: view},
+		reader:    readpolicy.Reader[*entry]{Rules: config.Rules, View: readview.Of(view)},
 		staleness: config.Servers.MaxStaleness,
 		touch:     config.Touch,
 	}

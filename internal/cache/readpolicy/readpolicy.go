@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/readview"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -66,7 +67,7 @@ func (q *Query) WantsFence(s *servers.Server, result localcache.Result) bool {
 // A Reader repeats lookups in one view of L1, and applies the Rules.
 type Reader[V any] struct {
 	*Rules
-	View     *localcache.View[V]
+	View     readview.View[V]
 	Refilled bool // the node refills L1 after a reconnect
 
 	LookedAgain atomic.Uint64

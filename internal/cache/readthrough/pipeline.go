@@ -144,7 +144,7 @@ type Sampler interface {
 // A Pipeline reads the items of one cache. All methods may be called from any goroutine.
 type Pipeline struct {
 	// Every hit reads the next three fields.
-	View *localcache.View[Record] // L1; only Values may fill it, because only Values knows the value type
+	View recordView // L1; only Values can fill it, because only Values knows the value type
 	Switches
 	touch *touch.Reporter
 

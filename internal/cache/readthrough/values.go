@@ -1,6 +1,7 @@
 package readthrough
 
 import (
+	"github.com/go-nearcache/nearcache/internal/cache/readview"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -25,15 +26,15 @@ type ValueType interface {
 	// copyForReader applies the cache's Config.Clone.
 	copyForReader(erased.Value) erased.Value
 
-	newView(local *localcache.Cache, name string) *recordView
+	newView(local *localcache.Cache, name string) recordView
 
 	// fill is localcache.View.Fill for a record and its value. A not-found result has an empty value.
-	fill(*recordView, localcache.Key, localcache.Token, Record, erased.Value, localcache.Instant, int64) localcache.FillResult
+	fill(recordView, localcache.Key, localcache.Token, Record, erased.Value, localcache.Instant, int64) localcache.FillResult
 }
 
 // A recordView is the L1 view of a cache. Each entry is really a stored[V], but this type names only the Record at its
 // start, so that it needs no type parameter.
-type recordView = localcache.View[Record]
+type recordView = readview.View[Record]
 
 // ValueTypeOf returns the ValueType of V. clone may be nil.
 func ValueTypeOf[V any](clone func(V) V) ValueType { return valueType[V]{clone} }
@@ -49,14 +50,14 @@ func (t valueType[V]) copyForReader(value erased.Value) erased.Value {
 	return erased.Of(new(t.clone(erased.As[V](value))))
 }
 
-func (valueType[V]) newView(local *localcache.Cache, name string) *recordView {
-	return (*recordView)(localcache.NewView[stored[V]](local, name))
+func (valueType[V]) newView(local *localcache.Cache, name string) recordView {
+	return readview.NewInline[Record, V](local, name)
 }
 
 func (valueType[V]) fill(
-	view *recordView, k localcache.Key, t localcache.Token,
+	view recordView, k localcache.Key, t localcache.Token,
 	record Record, value erased.Value, deadline localcache.Instant, cost int64,
 ) localcache.FillResult {
 	entry := stored[V]{Header: record, Value: erased.As[V](value)}
-	return (*localcache.View[stored[V]])(view).Fill(k, t, entry, deadline, cost)
+	return readview.Inline[V](view).Fill(k, t, entry, deadline, cost)
 }
