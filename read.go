@@ -102,9 +102,12 @@ func (c *Cache[V]) GetFunc(
 	return forReader(answer.Value, answer.Err, c.clone)
 }
 
-// An Item is a value with its freshness: see [Cache.GetItem].
+// An Item is a value with its source and its freshness: see [Cache.GetItem].
 type Item[V any] struct {
 	Value V
+
+	// Source is where the answer came from, also beside ErrNotFound. It is 0 beside any other error.
+	Source Source
 
 	// Stale means that the value may be older than the staleness bound, because of Config.FailSafe or
 	// Options.OnDisconnect: ServeStale. A value is also stale if its loader read such a value from another cache, or if
@@ -124,14 +127,54 @@ type Item[V any] struct {
 	Reason error
 }
 
-// GetItem is Get for a caller that needs to know whether the value is stale.
+// A Source says where the answer to a read came from. FromL1 and FromRedis are hits: the item was already cached.
+type Source uint8
+
+// Sources of an answer. A load does not fill L1 if Redis stores its result, so the next read is FromRedis.
+const (
+	// FromL1 is an answer from this node's memory. That includes a value that is being revalidated, and one that
+	// ServeStale serves.
+	FromL1 Source = iota + 1
+
+	// FromRedis is an answer that Redis or the embedded store held, without a wait for a load. Readers that share a
+	// fetch all report it.
+	FromRedis
+
+	// FromOwnLoad is the result of a loader call that this read has made, including a hedged load. Only one of the
+	// readers that share a load reports it.
+	FromOwnLoad
+
+	// FromSharedLoad means that this read has waited for a load that another reader or a refresh has made, on any node.
+	// The result of another node arrives through Redis, so CacheStats counts it in LeaseWaits and in RemoteHits.
+	FromSharedLoad
+
+	// FromLastGood is the last good value of Config.FailSafe, after a failed or slow load. Item.Stale is then true.
+	FromLastGood
+)
+
+// String returns "l1", "redis", "own-load", "shared-load" or "last-good", and "none" for 0.
+func (s Source) String() string {
+	return nameOf(s, "none", "l1", "redis", "own-load", "shared-load", "last-good")
+}
+
+// GetItem is Get for a caller that needs to know where the value came from, or whether it is stale.
 func (c *Cache[V]) GetItem(ctx context.Context, key string, options ...ReadOption) (Item[V], error) {
 	return itemForReader(c.core.getItem(ctx, key, nil, readOptions(options)), c.clone)
 }
 
+// GetItemFunc is [Cache.GetItem] with a loader for this call: see [Cache.GetFunc].
+func (c *Cache[V]) GetItemFunc(
+	ctx context.Context, key string, load func(ctx context.Context, key string) (V, error), options ...ReadOption,
+) (Item[V], error) {
+	return itemForReader(c.core.getItem(ctx, key, loaderOf(load), readOptions(options)), c.clone)
+}
+
 func itemForReader[V any](a readthrough.Result, clone *func(V) V) (Item[V], error) {
 	value, err := forReader(a.Value, a.Err, clone)
-	return Item[V]{Value: value, Stale: a.Stale, Revalidating: a.Revalidating, Age: a.Age, Reason: a.Reason}, err
+	return Item[V]{
+		Value: value, Source: Source(a.Source),
+		Stale: a.Stale, Revalidating: a.Revalidating, Age: a.Age, Reason: a.Reason,
+	}, err
 }
 
 // GetMany returns the items that exist, by key. It reads what L1 lacks from Redis, in as few round trips as the size

@@ -96,9 +96,16 @@ func (t *Tagged[V]) GetFunc(
 	return forReader(answer.Value, answer.Err, t.clone)
 }
 
-// GetItem is [Cache.GetItem].
+// GetItem is [Cache.GetItem]. Item.Source describes the item, wherever the generations of its tags came from.
 func (t *Tagged[V]) GetItem(ctx context.Context, key string, options ...ReadOption) (Item[V], error) {
 	return itemForReader(t.core.getItem(ctx, key, nil, readOptions(options)), t.clone)
+}
+
+// GetItemFunc is [Cache.GetItemFunc].
+func (t *Tagged[V]) GetItemFunc(
+	ctx context.Context, key string, load func(ctx context.Context, key string) (V, error), options ...ReadOption,
+) (Item[V], error) {
+	return itemForReader(t.core.getItem(ctx, key, loaderOf(load), readOptions(options)), t.clone)
 }
 
 // GetMany is [Cache.GetMany].

@@ -208,7 +208,7 @@ func (t *tagged) getItem(
 	}
 	hit, answer := t.read(ctx, key, load, o)
 	if hit != nil {
-		answer.Value = t.items.reads.Values.Of(hit)
+		answer.Value, answer.Source = t.items.reads.Values.Of(hit), readthrough.FromL1
 	}
 	return answer
 }

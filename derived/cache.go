@@ -115,7 +115,9 @@ type cacheCore interface {
 	look(ctx context.Context, hash uint64, o readthrough.Options) (q readthrough.Query, found *result, satisfies bool)
 
 	// read continues after look. It needs the key only if the lookup does not satisfy the read.
-	read(ctx context.Context, key any, l lookup, o readthrough.Options) (*result, *inflight.Staleness, error)
+	read(
+		ctx context.Context, key any, l lookup, o readthrough.Options,
+	) (*result, nearcache.Source, *inflight.Staleness, error)
 
 	explain(key any, hash uint64) Explanation
 	stats() Stats

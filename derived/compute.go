@@ -107,6 +107,13 @@ func (run *computation) wait(ctx context.Context, r reader, why need) (none answ
 	return run.answer, nil
 }
 
+// answerAs waits for the computation's answer. source says whether this reader has started the computation.
+func (run *computation) answerAs(ctx context.Context, r reader, source nearcache.Source) (answer, error) {
+	a, err := run.wait(ctx, r, asAnswer)
+	a.source = source
+	return a, err
+}
+
 // start runs a computation on a goroutine of its own. It calls ended after any store into L1, and before the readers
 // get the result.
 func (c *cache) start(request *reqctx.Request, run *computation, ended func()) {

@@ -49,8 +49,11 @@ func (c *Cache[K, V]) Get(ctx context.Context, key K, options ...nearcache.ReadO
 	return item.Value, err
 }
 
-// GetItem is Get for a caller that needs to know whether the value is stale. It is stale if an input was, or if
-// nearcache.ServeStale serves it while a tracking connection is down.
+// GetItem is Get for a caller that needs to know where the value came from, or whether it is stale. It is stale if an
+// input was, or if nearcache.ServeStale serves it while a tracking connection is down.
+//
+// A computation counts as a load. So Item.Source is FromL1, FromOwnLoad or FromSharedLoad, wherever the inputs came
+// from.
 func (c *Cache[K, V]) GetItem(ctx context.Context, key K, options ...nearcache.ReadOption) (nearcache.Item[V], error) {
 	hash, o := maphash.Comparable(c.seed, key), extension.ReadOptions(options)
 	q, found, satisfies := c.core.look(ctx, hash, o)
@@ -82,7 +85,8 @@ func (c *Cache[K, V]) read(
 	if !l.satisfies || erased.After[payload[K, V]](l.found).key != key {
 		missed, l.satisfies = key, false
 	}
-	found, stale, err := c.core.read(ctx, missed, l, o)
+	found, source, stale, err := c.core.read(ctx, missed, l, o)
+	item.Source = source
 	if found != nil {
 		item.Value = erased.After[payload[K, V]](found).value
 	}
@@ -94,8 +98,8 @@ func (c *Cache[K, V]) read(
 
 func (c *cache) read(
 	ctx context.Context, key any, l lookup, o readthrough.Options,
-) (found *result, stale *inflight.Staleness, err error) {
-	hash, a := c.base.Derive(l.hash), answer{result: l.found}
+) (found *result, source nearcache.Source, stale *inflight.Staleness, err error) {
+	hash, a := c.base.Derive(l.hash), answer{result: l.found, source: nearcache.FromL1}
 	if !l.satisfies {
 		a, err = c.resolve(ctx, anyKey{key, hash}, l.query, o, l.found)
 	}
@@ -103,14 +107,18 @@ func (c *cache) read(
 		found = a.result
 	}
 	stale, err = c.report(ctx, hash, a, err)
-	return found, stale, err
+	if errs.Failure(err) == nil {
+		source = a.source
+	}
+	return found, source, stale, err
 }
 
 // An answer is a result for one reader.
 type answer struct {
 	*result
-	stale *inflight.Staleness
-	owner *reqctx.Request // the request in whose transaction Compute failed, or nil: see reqctx.Load.Owner
+	source nearcache.Source
+	stale  *inflight.Staleness
+	owner  *reqctx.Request // the request in whose transaction Compute failed, or nil: see reqctx.Load.Owner
 
 	foreign reqctx.Foreign // whether the error is the cancellation or timeout of another reader's context
 }
@@ -172,6 +180,7 @@ func (c *cache) resolve(
 		// Checking the result in L1 may have to wait for a fence.
 		if c.config.hasKey(found, key.value) && !c.remembered(r, key, r.firstFlags()).serves(r) {
 			if a := c.reuse(ctx, found, q); a.result != nil {
+				a.source = nearcache.FromL1
 				return a, nil
 			}
 		}

@@ -3,6 +3,7 @@ package derived
 import (
 	"context"
 
+	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
@@ -72,6 +73,7 @@ func (c *cache) share(ctx context.Context, key anyKey, text string, r reader, re
 			slow = earlier
 		} else if a := c.reuse(ctx, last, r.Query); a.result != nil {
 			c.counts.coalesced.Add(1)
+			a.source = nearcache.FromSharedLoad
 			return a, nil
 		}
 		// reuse may have failed only because ctx interrupted its fence, so do not start a computation.
@@ -102,7 +104,7 @@ func (c *cache) startNext(ctx context.Context, r reader, line *queue) (answer, e
 		}
 		c.leave(run.key, line)
 	})
-	return run.wait(ctx, r, asAnswer)
+	return run.answerAs(ctx, r, nearcache.FromOwnLoad)
 }
 
 // computeAlone answers a read with a computation that has the reader's bypass or staleness flags. Only reads under the
@@ -116,7 +118,7 @@ func (c *cache) computeAlone(ctx context.Context, key anyKey, text string, r rea
 	c.remember(r.pass, run)
 	c.mu.Unlock()
 	c.start(r.request, run, func() {})
-	return run.wait(ctx, r, asAnswer)
+	return run.answerAs(ctx, r, nearcache.FromOwnLoad)
 }
 
 // join waits for a computation that another reader has started. The caller holds mu, which join unlocks.
@@ -124,7 +126,7 @@ func (c *cache) join(ctx context.Context, r reader, run *computation) (answer, e
 	c.remember(r.pass, run)
 	c.mu.Unlock()
 	c.counts.coalesced.Add(1)
-	return run.wait(ctx, r, asAnswer)
+	return run.answerAs(ctx, r, nearcache.FromSharedLoad)
 }
 
 // leave releases one hold on a queue, and removes the queue after the last. The caller holds mu.

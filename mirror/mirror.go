@@ -181,7 +181,9 @@ type Mirror[V any] struct {
 // names only plain types. Package test/codesize checks both.
 type mirrorCore interface {
 	// lookUp returns the entry of a present key, or nil. age is 0 unless the answer is stale.
-	lookUp(ctx context.Context, key string, o readthrough.Options) (e *entry, age time.Duration, err error)
+	lookUp(
+		ctx context.Context, key string, o readthrough.Options,
+	) (e *entry, source nearcache.Source, age time.Duration, err error)
 	len(ctx context.Context, o readthrough.Options) (int, error)
 	all(ctx context.Context, o readthrough.Options, yield func(entryItem, error) bool)
 	watch(ctx context.Context, yield func(entryItem, error) bool)

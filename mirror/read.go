@@ -25,13 +25,17 @@ type Item[V any] struct {
 	Deleted bool          // the key was deleted or has expired; only Watch sets this
 	Stale   bool          // the answer is older than MaxStaleness: see Config.StaleLimit
 	Age     time.Duration // the age of a stale answer
+
+	// Source is FromL1 if the copy has answered, and FromRedis if the read had to ask Redis. Only GetItem sets it, also
+	// beside ErrNotFound.
+	Source nearcache.Source
 }
 
 // An entryItem is an Item with the entry that holds its value, or with nil.
 type entryItem = Item[*entry]
 
 func typedItem[V any](item entryItem) Item[V] {
-	typed := Item[V]{Key: item.Key, Deleted: item.Deleted, Stale: item.Stale, Age: item.Age}
+	typed := Item[V]{Key: item.Key, Deleted: item.Deleted, Stale: item.Stale, Age: item.Age, Source: item.Source}
 	if item.Value != nil {
 		typed.Value = *erased.After[V](item.Value)
 	}
@@ -48,32 +52,32 @@ func typedYield[V any](yield func(Item[V], error) bool) func(entryItem, error) b
 // Fresh and MaxStaleness work as for a cache. BypassL1 means Fresh, and a read with BypassRedis fails instead of using
 // the network.
 func (m *Mirror[V]) Get(ctx context.Context, key string, options ...nearcache.ReadOption) (value V, err error) {
-	e, _, err := m.core.lookUp(ctx, key, extension.ReadOptions(options))
+	e, _, _, err := m.core.lookUp(ctx, key, extension.ReadOptions(options))
 	if e != nil {
 		value = *erased.After[V](e)
 	}
 	return value, err
 }
 
-// GetItem is Get for a caller that needs to know whether the answer is stale. It also sets Stale and Age beside
-// ErrNotFound.
+// GetItem is Get for a caller that needs to know where the answer came from, or whether it is stale. It also sets Stale
+// and Age beside ErrNotFound.
 func (m *Mirror[V]) GetItem(ctx context.Context, key string, options ...nearcache.ReadOption) (Item[V], error) {
-	e, age, err := m.core.lookUp(ctx, key, extension.ReadOptions(options))
-	return typedItem[V](entryItem{Key: key, Value: e, Stale: age > 0, Age: age}), err
+	e, source, age, err := m.core.lookUp(ctx, key, extension.ReadOptions(options))
+	return typedItem[V](entryItem{Key: key, Value: e, Stale: age > 0, Age: age, Source: source}), err
 }
 
 func (m *mirror) lookUp(
 	ctx context.Context, key string, o readthrough.Options,
-) (e *entry, age time.Duration, err error) {
+) (e *entry, source nearcache.Source, age time.Duration, err error) {
 	q := m.switches.Query(ctx, o)
 	e, hit := m.hit(q, key)
 	switch {
 	case !hit:
 		return m.get(ctx, q, key)
 	case e == nil:
-		return nil, 0, notFound(ctx)
+		return nil, nearcache.FromL1, 0, notFound(ctx)
 	}
-	return e, 0, nil
+	return e, nearcache.FromL1, 0, nil
 }
 
 // notFound returns the error for an absent key.
@@ -98,11 +102,13 @@ func (m *mirror) hit(q readthrough.Query, key string) (e *entry, hit bool) {
 	return nil, m.drops.Load() == drops && key != "" && !strings.Contains(key, "nearcache")
 }
 
-func (m *mirror) get(ctx context.Context, from readthrough.Query, key string) (*entry, time.Duration, error) {
+func (m *mirror) get(
+	ctx context.Context, from readthrough.Query, key string,
+) (*entry, nearcache.Source, time.Duration, error) {
 	if reserved(key) {
-		return nil, 0, fmt.Errorf("%w: nearcache reserves %.100q for itself", errs.ErrInvalidKey, key)
+		return nil, 0, 0, fmt.Errorf("%w: nearcache reserves %.100q for itself", errs.ErrInvalidKey, key)
 	} else if err := m.keys.Check(key); err != nil {
-		return nil, 0, err
+		return nil, 0, 0, err
 	}
 	var e *entry
 	var due localcache.Instant
@@ -115,9 +121,11 @@ func (m *mirror) get(ctx context.Context, from readthrough.Query, key string) (*
 		}
 		return m.judgeKey(&q, key, m.marks[key])
 	}); err != nil {
-		return nil, 0, err
+		return nil, 0, 0, err
 	}
+	source := nearcache.FromL1
 	if f := q.answered; f != nil {
+		source = nearcache.FromRedis
 		// An untracked server sends no invalidation for later writes, so a derived value that used this answer must not
 		// be cached.
 		if e, due = f.entry, f.entry.due; !f.tracked {
@@ -126,9 +134,12 @@ func (m *mirror) get(ctx context.Context, from readthrough.Query, key string) (*
 	}
 	q.inputs.ExpireAt(due)
 	if e == nil || !e.present {
-		return nil, q.age, notFound(ctx)
+		return nil, source, q.age, notFound(ctx)
 	}
-	return e, q.age, e.err
+	if errs.Failure(e.err) != nil {
+		source = 0
+	}
+	return e, source, q.age, e.err
 }
 
 // Len returns the number of keys, including those whose value does not decode. It fails if Get cannot tell whether some

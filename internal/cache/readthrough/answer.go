@@ -65,12 +65,15 @@ func (r *read) resultOf(o *outcome) Result {
 	case o.err == errDeclined && send.Expired(r.ctx): //nolint:errorlint // a loader may wrap it
 		return Result{Err: expired(r.ctx)}
 	case o.stale == nil:
-		return Result{Value: o.value, Err: o.err}
+		return Result{Value: o.value, Err: o.err, Source: r.sourceOf(o)}
 	case r.plan.Bounded:
 		return Result{Err: r.staleInput(o.stale)}
 	}
 	r.plan.call.Taint(*o.stale)
-	return Result{Value: o.value, Err: o.err, Stale: errs.Failure(o.err) == nil, Age: o.stale.Age, Reason: o.stale.Reason}
+	return Result{
+		Value: o.value, Err: o.err, Source: r.sourceOf(o),
+		Stale: errs.Failure(o.err) == nil, Age: o.stale.Age, Reason: o.stale.Reason,
+	}
 }
 
 // maySteal reports whether this read may take over a flight that waits in another read's queue. Both reads need a

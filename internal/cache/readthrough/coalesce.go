@@ -47,9 +47,10 @@ type flightState struct {
 	clipped       int64         // bytes of spare slice capacity that readonly.Clip has cut off; examine adds them
 	previous      erased.Value  // the value that a refresh replaces
 
-	waited  bool   // the flight has waited for another load or a lease: see await
-	awaited *claim // the last load of this process that the flight waited for, or nil
-	leases  leaseWait
+	waited   bool   // the flight has waited for another load or a lease: see await
+	followed bool   // the flight has waited for a load on any node, not only for a write or after a lost race
+	awaited  *claim // the last load of this process that the flight waited for, or nil
+	leases   leaseWait
 
 	supersedes *creation // with NoMarkers: the stored value that the load replaces, or nil; see read.supersedes
 
@@ -76,6 +77,9 @@ type outcome struct {
 	owner   *reqctx.Request     // the request in whose transaction the load failed, or nil
 	foreign reqctx.Foreign      // whether the load failed because another request's context ended
 	stored  bool                // Redis accepted the loaded value
+
+	loadedBy *read // the reader whose loader returned the result, if that is known: see plan.reader
+	followed bool  // the result was found in Redis or L1 after a wait for a load
 
 	// failedKeys is the size of the loader call if that call failed as a whole, and otherwise 0.
 	failedKeys int

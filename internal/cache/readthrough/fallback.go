@@ -180,7 +180,7 @@ func (r *read) fallBack() (withheld bool) {
 		r.watch.Check(s.Hash, last.Value)
 		r.Counts.FailSafe.Add(1)
 		r.plan.call.Taint(inflight.Staleness{Age: last.Age, Reason: reason})
-		s.setAnswer(Result{Value: last.Value, Stale: true, Age: last.Age, Reason: reason})
+		s.setAnswer(Result{Value: last.Value, Source: FromLastGood, Stale: true, Age: last.Age, Reason: reason})
 	}
 	return withheld
 }

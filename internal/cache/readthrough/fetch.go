@@ -263,7 +263,7 @@ func (r *read) keepLater(flights []*flight) {
 // value that does not decode or has expired counts as missing, so that a load replaces it.
 func (r *read) interpret(ctx context.Context, fs *flightState) (o outcome) {
 	known := r.factsOf(fs)
-	o.reply = &fs.reply
+	o.reply, o.followed = &fs.reply, fs.followed
 	switch fs.reply.State {
 	case l2.Held:
 		o.value, o.expired, o.err = r.decode(ctx, fs)

@@ -157,7 +157,12 @@ func (r *read) withHedgeFailure(s *keyRead, ended error) error {
 func (r *read) keepHedged(a *attempt, began localcache.Instant) {
 	kept := false
 	if first := a.Data.first; first != nil && a.result.ok {
-		first.whileAtLease(func() { kept = r.keepUnstored(a, a.result.entry, began) })
+		first.whileAtLease(func() {
+			kept = r.keepUnstored(a, a.result.entry, began)
+			if kept {
+				first.keptBy = r.plan.reader
+			}
+		})
 	}
 	if kept {
 		r.waiters.Wake(a.Key) // the original flight wakes and takes the cached result: see endWithUnstored

@@ -71,6 +71,7 @@ func (r *read) load(ctx context.Context, attempts []*attempt) (usable bool) {
 	for i, key := range keys {
 		a := first[key]
 		a.outcome = r.judge(a.Data.key, outcomes[i])
+		a.loadedBy = r.plan.reader
 		failure = cmp.Or(failure, errs.Failure(a.err))
 		if errs.Failure(a.err) == nil {
 			a.stale = call.Tainted()

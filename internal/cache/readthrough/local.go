@@ -88,6 +88,7 @@ func (p *Pipeline) Served(ctx context.Context, l Lookup, q Query, caller Loader)
 // serve answers a key with the record that L1 holds.
 func (p *Pipeline) serve(ctx context.Context, s *keyRead, q Query, caller Loader) {
 	p.Served(ctx, s.Lookup, q, caller)
+	s.answer.Source = FromL1
 	if s.Found.Absent {
 		p.Counts.LocalNegatives.Add(1)
 		s.answered, s.answer.Err = true, errs.ErrNotFound

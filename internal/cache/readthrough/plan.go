@@ -165,6 +165,10 @@ type plan struct {
 	origin   reqctx.Origin     // supplies the context values of a background load; nil means the caller
 	inputs   *deps.Set         // records the inputs of the Compute that makes this read, or nil
 
+	// reader is the caller's read, which runStages sets. Its hedged loads and own queries run in further reads, with
+	// copies of its plan.
+	reader *read
+
 	budget budget
 	keys   int // how many keys the reader has asked for, including hits
 

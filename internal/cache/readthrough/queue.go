@@ -198,6 +198,7 @@ func (r *read) await(f *flight, running *claim) {
 		defer r.queue.parked.done()
 		switch {
 		case running != nil:
+			f.Data.followed = true
 			ctx, span := r.Node.Telemetry.StartFollow(ctx, r.Keys.Cache, telemetry.ScopeProcess, r.dependOn(f, running))
 			span.End(background.Wait(ctx, running.Done))
 		case r.skipLoad(ctx, f):
@@ -255,6 +256,9 @@ func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 		return false
 	}
 	f.Data.leases.begin(reply.Data, localcache.Now())
+	if !l2.IsWriteMarker(reply.Data) {
+		f.Data.followed = true
+	}
 	var done <-chan struct{}
 	scope, leader := telemetry.ScopeFleet, telemetry.Leader(l2.LeaseTrace(reply.Data))
 	if running == nil {

@@ -1,6 +1,7 @@
 package readthrough
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -26,6 +27,7 @@ type Lookup struct {
 type Result struct {
 	Value               erased.Value
 	Err                 error
+	Source              Source
 	Stale, Revalidating bool
 	Age                 time.Duration
 	Reason              error
@@ -151,6 +153,7 @@ func (p *Pipeline) runSingle(ctx context.Context, pl *plan, span trace.SpanConte
 }
 
 func (r *read) runStages(batch []keyRead) {
+	r.plan.reader = cmp.Or(r.plan.reader, r)
 	r.caller.batch, r.beganAt = batch, r.clock.Load()
 	r.queue.long = len(batch) > r.batchSize()
 	defer r.leave()

@@ -78,6 +78,7 @@ type status struct {
 	current progress
 	changed chan struct{} // nil unless a reader watches
 	hedge   *claim        // the last hedged load that a reader of the flight has started, or nil
+	keptBy  *read         // the reader whose hedged load L1 has cached for the flight, or nil: see keepHedged
 
 	overwritten atomic.Bool // with NoMarkers: this node has written the key since the flight claimed its load
 }
@@ -134,7 +135,7 @@ func (s *status) effective() progress {
 }
 
 // whileAtLease calls do if the flight is only waiting for another load that holds a lease. The flight cannot change its
-// state while do runs.
+// state while do runs, because do runs under mu.
 func (s *status) whileAtLease(do func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -153,6 +154,12 @@ func (s *status) lastHedge() *claim {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.hedge
+}
+
+func (s *status) hedgeKeptBy() *read {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.keptBy
 }
 
 func (s *status) noteHedge(load *claim) {

@@ -91,7 +91,8 @@ func (r *read) endWithUnstored(f *flight) bool {
 	if !ok || !found.Unstored || found.Missing || info.State != localcache.Servable || found.at < r.plan.NotBefore {
 		return false
 	}
-	o := outcome{value: r.Values.Of(found), absent: found.Absent}
+	o := outcome{value: r.Values.Of(found), absent: found.Absent, followed: true}
+	o.loadedBy = f.Data.status.hedgeKeptBy()
 	if o.absent {
 		o.err = errs.ErrNotFound
 	}
