@@ -1,12 +1,15 @@
 package nearcache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"reflect"
 
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
 // Keyed is a view of a cache with typed keys. A key is an integer, a bool, a string type, a byte array, a pgtype.UUID,
@@ -32,11 +35,17 @@ import (
 // A byte array without MarshalText is encoded in lowercase hexadecimal. A pgtype.UUID has its usual form with hyphens,
 // and NULL is "null". A pgtype.UUID that has bytes but is not Valid fails with ErrInvalidKey.
 //
-// For other methods of the cache, such as Update or Explain, [Keyed.Key] returns the encoded key. All methods may be
-// called from any goroutine.
-type Keyed[K comparable, V any] struct{ items Items[V] }
+// Keyed has every method of [Cache]. A [KeyError] or an [Event] holds the encoded key, which [ParseKey] decodes. All
+// methods may be called from any goroutine.
+type Keyed[K comparable, V any] struct {
+	wholeCache
+	calls *keyedCalls[K, V]
+}
 
-// Items are the methods of a cache that [Keyed] calls. [Cache] and [Tagged] have them.
+// Items are the methods that [NewKeyed] requires. [Cache] and [Tagged] have them.
+//
+// The other methods of Keyed need a cache with every method of Cache, such as a wrapper that embeds a *Cache. Otherwise
+// they fail with [errors.ErrUnsupported]. Name and Bypass then return the zero value, and Events and SetBypass panic.
 type Items[V any] interface {
 	Get(ctx context.Context, key string, options ...ReadOption) (V, error)
 	GetMany(ctx context.Context, keys []string, options ...ReadOption) (map[string]V, error)
@@ -50,7 +59,10 @@ func NewKeyed[K comparable, V any](cache Items[V]) (*Keyed[K, V], error) {
 	if err := keycodec.CheckType(reflect.TypeFor[K](), true); err != nil {
 		return nil, fmt.Errorf("nearcache: %v cannot be a key: %w", reflect.TypeFor[K](), err)
 	}
-	return &Keyed[K, V]{cache}, nil
+	calls := new(keyedCalls[K, V])
+	bindItems(calls, cache)
+	untyped := bindOthers(calls, cache)
+	return &Keyed[K, V]{wholeCache{untyped}, calls}, nil
 }
 
 // Key returns the encoded key, as the cache's methods take it. An error wraps ErrInvalidKey.
@@ -58,55 +70,104 @@ func (c *Keyed[K, V]) Key(key K) (string, error) { return keycodec.Format(key) }
 
 // Get is [Cache.Get].
 func (c *Keyed[K, V]) Get(ctx context.Context, key K, options ...ReadOption) (value V, err error) {
-	text, err := keycodec.Format(key)
-	if err != nil {
-		return value, err
-	}
-	return c.items.Get(ctx, text, options...)
+	return c.calls.get(ctx, key, options)
 }
 
-// GetMany is [Cache.GetMany]. A [KeyError] holds the encoded key.
+// GetFunc is [Cache.GetFunc].
+func (c *Keyed[K, V]) GetFunc(
+	ctx context.Context, key K, load func(ctx context.Context, key K) (V, error), options ...ReadOption,
+) (V, error) {
+	return c.calls.getFunc(ctx, key, load, options)
+}
+
+// GetItem is [Cache.GetItem].
+func (c *Keyed[K, V]) GetItem(ctx context.Context, key K, options ...ReadOption) (Item[V], error) {
+	return c.calls.getItem(ctx, key, options)
+}
+
+// GetItemFunc is [Cache.GetItemFunc].
+func (c *Keyed[K, V]) GetItemFunc(
+	ctx context.Context, key K, load func(ctx context.Context, key K) (V, error), options ...ReadOption,
+) (Item[V], error) {
+	return c.calls.getItemFunc(ctx, key, load, options)
+}
+
+// GetMany is [Cache.GetMany].
 func (c *Keyed[K, V]) GetMany(ctx context.Context, keys []K, options ...ReadOption) (map[K]V, error) {
-	texts, err := keycodec.FormatAll(keys)
-	if err != nil {
-		return nil, err
-	}
-	found, err := c.items.GetMany(ctx, texts, options...)
-	items := make(map[K]V, len(found))
-	for i, text := range texts {
-		if value, ok := found[text]; ok {
-			items[keys[i]] = value
-		}
-	}
-	return items, err
+	return c.calls.getMany(ctx, keys, options)
+}
+
+// Warm is [Cache.Warm]. It skips the keys that cannot be encoded, and reports the first of them.
+func (c *Keyed[K, V]) Warm(ctx context.Context, keys iter.Seq[K], options BulkOptions) error {
+	return c.calls.warm(ctx, keys, options)
 }
 
 // Set is [Cache.Set].
 func (c *Keyed[K, V]) Set(ctx context.Context, key K, value V, options ...WriteOption) error {
+	return c.calls.set(ctx, key, value, options)
+}
+
+// SetMany is [Cache.SetMany].
+func (c *Keyed[K, V]) SetMany(ctx context.Context, items map[K]V, options ...WriteOption) error {
+	return c.calls.setMany(ctx, items, options)
+}
+
+// Update is [Cache.Update].
+func (c *Keyed[K, V]) Update(
+	ctx context.Context, key K, change func(current V, exists bool) (V, error), options ...WriteOption,
+) (V, error) {
+	return c.calls.update(ctx, key, change, options)
+}
+
+// Touch is [Cache.Touch].
+func (c *Keyed[K, V]) Touch(ctx context.Context, key K, options ...WriteOption) error {
 	text, err := keycodec.Format(key)
-	if err != nil {
-		return err
-	}
-	return c.items.Set(ctx, text, value, options...)
+	return orFailing(c.untyped, err).Touch(ctx, text, options...)
 }
 
 // Delete is [Cache.Delete].
-func (c *Keyed[K, V]) Delete(ctx context.Context, key K) error {
-	text, err := keycodec.Format(key)
-	if err != nil {
-		return err
-	}
-	return c.items.Delete(ctx, text)
+func (c *Keyed[K, V]) Delete(ctx context.Context, key K) error { return c.calls.delete(ctx, key) }
+
+// DeleteMany is [Cache.DeleteMany].
+func (c *Keyed[K, V]) DeleteMany(ctx context.Context, keys []K) error {
+	return c.calls.deleteMany(ctx, keys)
 }
 
 // Invalidate is [Cache.Invalidate].
 func (c *Keyed[K, V]) Invalidate(ctx context.Context, keys ...K) error {
-	texts, err := keycodec.FormatAll(keys)
-	if err != nil {
-		return err
-	}
-	return c.items.Invalidate(ctx, texts...)
+	return c.calls.invalidate(ctx, keys)
 }
+
+// Explain is [Cache.Explain]. If the key cannot be encoded, Remote.Err says why.
+func (c *Keyed[K, V]) Explain(ctx context.Context, key K) Explanation {
+	text, err := keycodec.Format(key)
+	return orFailing(c.untyped, err).Explain(ctx, text)
+}
+
+// wholeCache has the methods of Keyed that name no key and no value, so that Go compiles them only once.
+type wholeCache struct{ untyped untypedMethods }
+
+// Clear is [Cache.Clear].
+func (c *wholeCache) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
+	return c.untyped.Clear(ctx, options)
+}
+
+// Events is [Cache.Events].
+func (c *wholeCache) Events(ctx context.Context, buffer int) <-chan Event {
+	return c.untyped.Events(ctx, buffer)
+}
+
+// SetBypass is [Cache.SetBypass].
+func (c *wholeCache) SetBypass(b Bypass) { c.untyped.SetBypass(b) }
+
+// Bypass is [Cache.Bypass].
+func (c *wholeCache) Bypass() Bypass { return c.untyped.Bypass() }
+
+// Name returns Config.Name.
+func (c *wholeCache) Name() string { return c.untyped.Name() }
+
+// Close is [Cache.Close]. It closes the cache itself, not only this view.
+func (c *wholeCache) Close(ctx context.Context) error { return c.untyped.Close(ctx) }
 
 // LoadKeyed adapts a loader with typed keys to Config.Load: see [Keyed].
 func LoadKeyed[K comparable, V any](
@@ -154,3 +215,220 @@ func LoadManyKeyed[K comparable, V any](
 // ParseKey is the inverse of [Keyed.Key], for callbacks that get encoded keys, such as the tags function of
 // [NewTagged]. If the string is not a valid key, the error wraps ErrInvalidKey.
 func ParseKey[K comparable](text string) (key K, err error) { return keycodec.Parse[K](text) }
+
+// keyedCalls implement the methods of a Keyed. Go compiles a generic method in every package that uses its type, but
+// these closures only in the package that calls NewKeyed: see cacheCore.
+type keyedCalls[K comparable, V any] struct {
+	get         func(context.Context, K, []ReadOption) (V, error)
+	getFunc     func(context.Context, K, func(context.Context, K) (V, error), []ReadOption) (V, error)
+	getItem     func(context.Context, K, []ReadOption) (Item[V], error)
+	getItemFunc func(context.Context, K, func(context.Context, K) (V, error), []ReadOption) (Item[V], error)
+	getMany     func(context.Context, []K, []ReadOption) (map[K]V, error)
+	warm        func(context.Context, iter.Seq[K], BulkOptions) error
+
+	set     func(context.Context, K, V, []WriteOption) error
+	setMany func(context.Context, map[K]V, []WriteOption) error
+	update  func(context.Context, K, func(V, bool) (V, error), []WriteOption) (V, error)
+
+	delete     func(context.Context, K) error
+	deleteMany func(context.Context, []K) error
+	invalidate func(context.Context, []K) error
+}
+
+// typedMethods are the methods of Cache that Items lacks, and that name the value type.
+type typedMethods[V any] interface {
+	GetFunc(context.Context, string, func(context.Context, string) (V, error), ...ReadOption) (V, error)
+	GetItem(context.Context, string, ...ReadOption) (Item[V], error)
+	GetItemFunc(context.Context, string, func(context.Context, string) (V, error), ...ReadOption) (Item[V], error)
+	SetMany(context.Context, map[string]V, ...WriteOption) error
+	Update(context.Context, string, func(V, bool) (V, error), ...WriteOption) (V, error)
+}
+
+// untypedMethods are the remaining methods of Cache.
+type untypedMethods interface {
+	Warm(context.Context, iter.Seq[string], BulkOptions) error
+	Touch(context.Context, string, ...WriteOption) error
+	DeleteMany(context.Context, []string) error
+	Clear(context.Context, BulkOptions) (int64, error)
+	Explain(context.Context, string) Explanation
+	Events(context.Context, int) <-chan Event
+	SetBypass(Bypass)
+	Bypass() Bypass
+	Name() string
+	Close(context.Context) error
+}
+
+// bindItems sets the calls that need only Items.
+func bindItems[K comparable, V any](c *keyedCalls[K, V], cache Items[V]) {
+	c.get = func(ctx context.Context, key K, options []ReadOption) (value V, err error) {
+		text, err := keycodec.Format(key)
+		if err != nil {
+			return value, err
+		}
+		return cache.Get(ctx, text, options...)
+	}
+	c.getMany = func(ctx context.Context, keys []K, options []ReadOption) (map[K]V, error) {
+		texts, err := keycodec.FormatAll(keys)
+		if err != nil {
+			return nil, err
+		}
+		found, err := cache.GetMany(ctx, texts, options...)
+		items := make(map[K]V, len(found))
+		for i, text := range texts {
+			if value, ok := found[text]; ok {
+				items[keys[i]] = value
+			}
+		}
+		return items, err
+	}
+	c.set = func(ctx context.Context, key K, value V, options []WriteOption) error {
+		text, err := keycodec.Format(key)
+		if err != nil {
+			return err
+		}
+		return cache.Set(ctx, text, value, options...)
+	}
+	c.delete = func(ctx context.Context, key K) error {
+		text, err := keycodec.Format(key)
+		if err != nil {
+			return err
+		}
+		return cache.Delete(ctx, text)
+	}
+	c.invalidate = func(ctx context.Context, keys []K) error {
+		texts, err := keycodec.FormatAll(keys)
+		if err != nil {
+			return err
+		}
+		return cache.Invalidate(ctx, texts...)
+	}
+}
+
+// bindOthers sets the remaining calls, and returns the methods for wholeCache. All fail unless the cache has every
+// method of Cache.
+func bindOthers[K comparable, V any](c *keyedCalls[K, V], cache Items[V]) untypedMethods {
+	typed, hasTyped := cache.(typedMethods[V])
+	untyped, unsupported := untypedMethodsOf(cache, hasTyped)
+	format := func(key K) (string, error) {
+		if unsupported != nil {
+			return "", unsupported
+		}
+		return keycodec.Format(key)
+	}
+	adapt := func(load func(context.Context, K) (V, error)) func(context.Context, string) (V, error) {
+		if load == nil {
+			return nil
+		}
+		return LoadKeyed(load)
+	}
+	c.getFunc = func(
+		ctx context.Context, key K, load func(context.Context, K) (V, error), options []ReadOption,
+	) (value V, err error) {
+		text, err := format(key)
+		if err != nil {
+			return value, err
+		}
+		return typed.GetFunc(ctx, text, adapt(load), options...)
+	}
+	c.getItem = func(ctx context.Context, key K, options []ReadOption) (item Item[V], err error) {
+		text, err := format(key)
+		if err != nil {
+			return item, err
+		}
+		return typed.GetItem(ctx, text, options...)
+	}
+	c.getItemFunc = func(
+		ctx context.Context, key K, load func(context.Context, K) (V, error), options []ReadOption,
+	) (item Item[V], err error) {
+		text, err := format(key)
+		if err != nil {
+			return item, err
+		}
+		return typed.GetItemFunc(ctx, text, adapt(load), options...)
+	}
+	c.setMany = func(ctx context.Context, items map[K]V, options []WriteOption) error {
+		if unsupported != nil {
+			return unsupported
+		}
+		byText := make(map[string]V, len(items))
+		for key, value := range items {
+			text, err := keycodec.Format(key)
+			if err != nil {
+				return err
+			}
+			byText[text] = value
+		}
+		return typed.SetMany(ctx, byText, options...)
+	}
+	c.update = func(
+		ctx context.Context, key K, change func(V, bool) (V, error), options []WriteOption,
+	) (value V, err error) {
+		text, err := format(key)
+		if err != nil {
+			return value, err
+		}
+		return typed.Update(ctx, text, change, options...)
+	}
+	c.deleteMany = func(ctx context.Context, keys []K) error {
+		texts, err := keycodec.FormatAll(keys)
+		return orFailing(untyped, err).DeleteMany(ctx, texts)
+	}
+	c.warm = func(ctx context.Context, keys iter.Seq[K], options BulkOptions) error {
+		return warmEncoded(ctx, untyped, options, func(yield func(string, error) bool) {
+			keys(func(key K) bool { return yield(keycodec.Format(key)) })
+		})
+	}
+	return untyped
+}
+
+// warmEncoded warms the keys that could be encoded. Its error includes that of the first other key.
+func warmEncoded(ctx context.Context, cache untypedMethods, options BulkOptions, keys iter.Seq2[string, error]) error {
+	var invalid error
+	valid := func(yield func(string) bool) {
+		for text, err := range keys {
+			if err != nil {
+				invalid = cmp.Or(invalid, err)
+			} else if !yield(text) {
+				return
+			}
+		}
+	}
+	err := cache.Warm(ctx, valid, options)
+	return errs.Join(err, invalid)
+}
+
+// untypedMethodsOf returns the untypedMethods of a cache. If the cache lacks one of them, or its typedMethods, it
+// returns an error, and methods that fail with that error.
+func untypedMethodsOf(cache any, hasTyped bool) (untypedMethods, error) {
+	if untyped, ok := cache.(untypedMethods); ok && hasTyped {
+		return untyped, nil
+	}
+	err := fmt.Errorf("nearcache: %w: this method of Keyed needs every method of Cache, and %T lacks some: "+
+		"give NewKeyed a *Cache, a *Tagged, or a type that embeds one", errors.ErrUnsupported, cache)
+	return failing{err}, err
+}
+
+// orFailing returns cache if err is nil, and otherwise methods that fail with err.
+func orFailing(cache untypedMethods, err error) untypedMethods {
+	if err != nil {
+		return failing{err}
+	}
+	return cache
+}
+
+// failing are untypedMethods that report an error.
+type failing struct{ err error }
+
+func (f failing) Warm(context.Context, iter.Seq[string], BulkOptions) error { return f.err }
+func (f failing) Touch(context.Context, string, ...WriteOption) error       { return f.err }
+func (f failing) DeleteMany(context.Context, []string) error                { return f.err }
+func (f failing) Clear(context.Context, BulkOptions) (int64, error)         { return 0, f.err }
+func (f failing) Close(context.Context) error                               { return f.err }
+func (f failing) Events(context.Context, int) <-chan Event                  { panic(f.err) }
+func (f failing) SetBypass(Bypass)                                          { panic(f.err) }
+func (failing) Bypass() Bypass                                              { return 0 }
+func (failing) Name() string                                                { return "" }
+
+func (f failing) Explain(context.Context, string) Explanation {
+	return Explanation{Remote: RemoteExplanation{Err: f.err}}
+}
