@@ -1071,6 +1071,42 @@ func ExampleCache_GetFunc() {
 	// Ada <nil>
 }
 
+// Item.Source tells a hit from a load. A load stores its result in Redis, and the next read fills L1.
+func ExampleCache_GetItemFunc() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	pages := must(nearcache.New(client, nearcache.Config[string]{Name: "pages", Prefix: prefix}))
+	render := func(_ context.Context, path string) (string, error) { return "<h1>" + path + "</h1>", nil }
+
+	for range 3 {
+		page := must(pages.GetItemFunc(ctx, "/about", render))
+		fmt.Println(page.Value, page.Source)
+		check(client.Fence(ctx)) // only to make the output certain
+	}
+
+	// Output:
+	// <h1>/about</h1> own-load
+	// <h1>/about</h1> redis
+	// <h1>/about</h1> l1
+}
+
+func ExampleKeyed_Update() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+	cache := must(nearcache.New(client, nearcache.Config[int]{Name: "visits", Prefix: prefix}))
+	visits := must(nearcache.NewKeyed[int64](cache))
+
+	for range 2 {
+		fmt.Println(visits.Update(ctx, 42, func(count int, _ bool) (int, error) { return count + 1, nil }))
+	}
+
+	// Output:
+	// 1 <nil>
+	// 2 <nil>
+}
+
 // A key can be a struct. The loader gets the struct, and the Redis key joins its fields with colons.
 func ExampleKeyed() {
 	ctx := context.Background()

@@ -255,3 +255,23 @@ func TestTheMemoryOfAKeyMayBeReusedAfterTheCall(t *testing.T) {
 		<-reused
 	})
 }
+
+func TestSourceSaysWhetherTheCopyHasAnswered(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := start(t, items{"k": "v"})
+		f.set("marker", l2.ReservedPrefix+"future")
+		wantSources := func(answered nearcache.Source, options ...nearcache.ReadOption) {
+			t.Helper()
+			for key, want := range map[string]nearcache.Source{"k": answered, "absent": answered, "marker": 0, "": 0} {
+				if item, err := f.GetItem(t.Context(), key, options...); item.Source != want {
+					t.Errorf("%q came from %v (error %v), want %v", key, item.Source, err, want)
+				}
+			}
+		}
+		wantSources(nearcache.FromL1, nearcache.Fresh())
+		wantSources(nearcache.FromL1)
+		f.refuseLinks()
+		time.Sleep(2 * bound)
+		wantSources(nearcache.FromRedis)
+	})
+}

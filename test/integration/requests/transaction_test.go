@@ -186,3 +186,19 @@ func TestReadersInTransactionsFillAHotKeyWithoutRedis(t *testing.T) {
 		}
 	})
 }
+
+// A reader in a transaction makes its own query in place of a wait, whether or not the node knows its loader yet.
+func TestOwnQueryInATransactionIsAnOwnLoad(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		cache := newNode(t, server, nearcache.Config[string]{Load: new(database).load})
+		for _, key := range []string{"first", "later"} {
+			server.Do(t, "SET", Prefix+key, l2.NewLease(""), "PX", "6000")
+			ctx, end := withTimeout(inTransaction, time.Second)(t, "a")
+			if item, err := cache.GetItem(ctx, key); item.Source != nearcache.FromOwnLoad {
+				t.Errorf("%s: %+v, %v", key, item, err)
+			}
+			end()
+		}
+	})
+}
