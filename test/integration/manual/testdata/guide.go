@@ -8,6 +8,7 @@ import (
 	"errors"
 	"log"
 	"log/slog"
+	"net/http"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
