@@ -307,19 +307,44 @@ func TestSourceOfAHedgedLoad(t *testing.T) {
 			server := StartMemory(t)
 			client := Open(t, OptionsFor(server))
 			read := NewCache(t, client, nearcache.Config[string]{Load: slowQuery, RequestScoped: scoped}).GetItem
-			// The hedged load also wakes the delayed flight, so several keys try both orders.
-			for i, key := range Numbered("k", 20) {
-				server.Do(t, "SET", Prefix+key, l2.NewLease(""), "PX", "6000")
-				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-				got := readAtOnce(ctx, key, read, read, read)
-				cancel()
-				wantSources(t, got, sourceCounts{nearcache.FromOwnLoad: 1, nearcache.FromSharedLoad: 2})
-				if loads := StatsOf(client).Loads; loads != uint64(i+1) {
-					t.Fatalf("%d loads for %d keys", loads, i+1)
-				}
+			server.Do(t, "SET", Prefix+"k", l2.NewLease(""), "PX", "6000")
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			got := readAtOnce(ctx, "k", read, read, read)
+			wantSources(t, got, sourceCounts{nearcache.FromOwnLoad: 1, nearcache.FromSharedLoad: 2})
+			if loads := StatsOf(client).Loads; loads != 1 {
+				t.Errorf("%d loads", loads)
 			}
 		})
 	}
+}
+
+// A descheduledContext stalls its reader whenever the reader begins to wait after some instant.
+type descheduledContext struct {
+	context.Context
+	from time.Time
+}
+
+func (c descheduledContext) Done() <-chan struct{} {
+	if !time.Now().Before(c.from) {
+		time.Sleep(2 * sourceQueryTime)
+	}
+	return c.Context.Done()
+}
+
+// A hedged load also answers the delayed flight, through L1. A slow reader takes that answer, but the load was its own.
+func TestSourceOfAHedgedLoadThatEndsTheDelayedFlight(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		options := OptionsFor(server)
+		options.MaxStaleness = time.Second
+		cache := StringCache(t, Open(t, options), slowQuery)
+		server.Do(t, "SET", Prefix+"k", l2.NewLease(""), "PX", "6000")
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		got := readAtOnce(descheduledContext{ctx, time.Now().Add(900 * time.Millisecond)}, "k", cache.GetItem)
+		wantSources(t, got, sourceCounts{nearcache.FromOwnLoad: 1})
+	})
 }
 
 func TestSourceBesideABatch(t *testing.T) {
