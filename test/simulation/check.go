@@ -89,6 +89,9 @@ var guarantees = []guarantee{
 	// bystanders.go
 	{name: "only named keys are deleted", ofWhole: checkBystanders},
 
+	// failover.go
+	{name: "a repeat spares what only Redis holds", ofWhole: checkOnlyCopies},
+
 	// counter.go
 	{name: "no increment is lost", ofWhole: checkCounter},
 
@@ -198,6 +201,9 @@ func (h *history) trace() string {
 	lines := map[int]string{}
 	for _, e := range h.events {
 		lines[e.began.order] = fmt.Sprintf("%s on node %d %v", e.do, e.node, e.span)
+	}
+	for _, l := range h.losses {
+		lines[l.began.order] = fmt.Sprintf("Redis loses the writes %v", l.span)
 	}
 	for _, c := range h.calls {
 		lines[c.began.order] = fmt.Sprintf("%v: %.120v", c, c.err)

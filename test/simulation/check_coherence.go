@@ -37,9 +37,10 @@ func (h *history) mayBeGone(w *write, at time.Duration) bool {
 	if h.config.Entry != nil {
 		ttl = min(ttl, h.jittered(h.config.TTL))
 	}
-	// Store deletes the key if it fails, if another write comes between, or if Redis is full.
+	// Store deletes the key if it fails, if another write comes between, or if Redis is full or loses the marker.
 	dropped := h.writeThrough &&
-		(w.acked == never || h.writesWithin(w.item, w.began.at, w.ended.at) > 1 || h.affected(everyNode, w.began.at, w.ended.at, fillRedis))
+		(w.acked == never || h.writesWithin(w.item, w.began.at, w.ended.at) > 1 || h.affected(everyNode, w.began.at, w.ended.at, fillRedis) ||
+			h.lostWithin(w.began.at, w.ended.at))
 	return dropped || at >= w.began.at+ttl-ms
 }
 
@@ -67,7 +68,11 @@ func (h *history) missed(r *read, mustSee func(*write) bool) (missed *write) {
 	writes := h.items[r.item].writes
 	for _, origin := range h.origins(r) {
 		i := slices.IndexFunc(writes, func(w *write) bool {
-			return w.changed != never && origin.settled.before(w.changed) && mustSee(w) && !h.mayBeUndone(r, w)
+			if w.changed == never || !origin.settled.before(w.changed) {
+				return false
+			}
+			w = h.afterLosses(r, w)
+			return w != nil && mustSee(w) && !h.mayBeUndone(r, w)
 		})
 		if i < 0 {
 			return nil

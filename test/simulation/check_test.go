@@ -39,6 +39,13 @@ func overwritten(write step, pause time.Duration, options ...string) scenario {
 	return scenario{options: append(options, "TTL 1m"), steps: []step{{do: getItem}, write, {after: pause, do: getItem, repeat: 1, every: 60 * ms}}}
 }
 
+// overwrittenBeforeLoss is overwritten with a restart of Redis that keeps the write.
+func overwrittenBeforeLoss(write step) scenario {
+	s := overwritten(write, 1100*ms, "failover")
+	s.steps = slices.Insert(s.steps, 2, step{after: 100 * ms, do: restartRedis, lasts: 50 * ms})
+	return s
+}
+
 // repeated has node 0 read a:0 four times.
 func repeated(every time.Duration, options ...string) scenario {
 	return scenario{options: options, steps: []step{{do: getItem, repeat: 3, every: every}}}
@@ -109,6 +116,10 @@ var mutants = map[string]mutant{
 
 	"NoMarkers stores only values": {repeated(0), func(h *history, _ []*read) { h.config.NoMarkers = true }},
 
+	"a repeat spares what only Redis holds": {
+		scenario{options: []string{"failover"}, steps: []step{{do: restartRedis}}},
+		func(h *history, _ []*read) { h.destroyed = []string{"a value is gone"} },
+	},
 	"no increment is lost": {
 		scenario{options: []string{"Store and Remove"}, steps: []step{{do: invalidate}}},
 		func(h *history, _ []*read) { h.increments[1].value-- },
@@ -234,6 +245,12 @@ var nearMisses = []struct {
 	by              reader
 	mutant
 }{
+	{"a lost deletion after its repeat", "bounded staleness", cacheReader, mutant{
+		losing(promoteReplica, step{do: invalidate}, 0), returnFirst(2),
+	}},
+	{"a deletion by prefix before a loss", "bounded staleness", cacheReader, mutant{
+		overwrittenBeforeLoss(step{do: invalidatePrefix}), returnFirst(1),
+	}},
 	{"NoMarkers, and a deletion by the loading node", "no stale fill", cacheReader, mutant{
 		scenario{[]string{"NoMarkers"}, []step{{do: getItem}, {after: 20 * ms, do: invalidate}, {after: 100 * ms, do: getItem}}},
 		returnFirst(1),

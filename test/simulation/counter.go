@@ -124,9 +124,11 @@ func (c counter) close(ctx context.Context) (err error) {
 }
 
 // checkCounter expects that the source holds exactly the committed increments. It stops at a flush of Redis, which removes the lock.
+// It also stops at a loss of writes: until the repeat, Update may compute from the value that has come back.
 func checkCounter(h *history) string {
 	for i, commit := range h.increments {
-		if slices.ContainsFunc(h.events, func(e *event) bool { return e.do == flushRedis && e.began.before(commit.at) }) {
+		endsCheck := func(e *event) bool { return (e.do == flushRedis || e.do == rollback) && e.began.before(commit.at) }
+		if slices.ContainsFunc(h.events, endsCheck) {
 			break
 		}
 		if commit.value != i+1 {

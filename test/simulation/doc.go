@@ -20,6 +20,9 @@
 // Under RequireKeyTracking the link also carries fetches, and Redis's tracking table may overflow. All nodes have that
 // policy, or every second one.
 //
+// With the option "failover", Redis returns to an older state (failover.go, generate_failover.go). The checks of
+// coherence then count a lost write from its repeat.
+//
 // A seed fixes the scenario, but not the order of goroutines within one instant, and not the random choices of the library. So a check must hold in
 // every order, and a failure may need several runs to show again.
 //

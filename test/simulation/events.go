@@ -78,6 +78,8 @@ func (w *world) happen(s step) {
 		w.record(func(moment) { w.source.sticks = &s })
 	case flushRedis:
 		w.flushRedis()
+	case promoteReplica, restartRedis:
+		w.loseWrites(s)
 	case flushNode:
 		defer w.beginEvent(flushNode, everyNode)()
 		_ = n.client.Flush(w.ctx) // it fails while the bus is cut

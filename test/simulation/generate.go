@@ -71,6 +71,9 @@ func drawStyle(t *rapid.T, s *settings) style {
 		events = append(events, delayPushes, lagBus, lagBus, freezeLink, cutLink, cutLink, loseMessages, loseMessages)
 		events = append(events, refuseMessages, refuseMessages)
 	}
+	if s.losesWrites {
+		events = append(events, slices.Repeat([]action{promoteReplica, restartRedis}, 8)...)
+	}
 	if s.tracksKeys(0) {
 		events = append(events, fillTable, fillTable, cutLink, freezeLink)
 	}

@@ -22,6 +22,9 @@ type race struct {
 
 func (s style) race(t *rapid.T) []step {
 	r := race{s, t, draw(t, 0, 0, 1), item{s.cache(t), draw(t, s.key, 0)}}
+	if r.losesWrites && !oneIn(t, 4) {
+		return r.lostWrites()
+	}
 	if r.target.cache == mirrored && oneIn(t, 6) {
 		return r.withoutLink()
 	}

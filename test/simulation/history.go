@@ -36,6 +36,7 @@ type history struct {
 	calls         []*call
 	loads         []*load
 	events        []*event
+	losses        []*loss
 	computations  []*computation
 	increments    []increment
 	items         map[item]*timeline
@@ -44,6 +45,7 @@ type history struct {
 	stats         []nearcache.Stats // by node, at the end; nil if a node did not start
 	leaks         []string
 	harmed        []bystander // at the end
+	destroyed     []string    // the only copies that are gone at the end
 }
 
 // of returns the history with the settings of one cache.
@@ -208,7 +210,7 @@ var (
 	networkFaults = with(stalls, cut, cutLink, cutBus, loseMessages, refuseMessages)
 	redisFaults   = with(networkFaults, fillRedis, refusal)
 	wideWrites    = []action{invalidateTag, invalidatePrefix, clearCache} // they evict items that did not change
-	evictions     = with(wideWrites, flushRedis, flushNode, reopenCache, untrack)
+	evictions     = with(wideWrites, flushRedis, rollback, flushNode, reopenCache, untrack)
 	disturbances  = slices.Concat(redisFaults, evictions, []action{stickLoader})
 )
 

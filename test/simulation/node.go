@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/redis/rueidis"
+
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/derived"
@@ -75,10 +77,7 @@ func (w *world) openNode(id int) (err error) {
 		options.Tracking = nearcache.RequireTracking
 	}
 	if w.redis {
-		options.Redis = n.route.Option()
-		options.Redis.PipelineMultiplex = 1 // two connections; the default depends on the machine
-		// Small buffers halve the cost of a run.
-		options.Redis.ReadBufferEachConn, options.Redis.WriteBufferEachConn, options.Redis.RingScaleEachConn = 4<<10, 4<<10, 6
+		options.Redis = smallOption(n.route)
 	}
 	if w.bus {
 		transport := w.network.Transport()
@@ -112,6 +111,14 @@ func (w *world) openNode(id int) (err error) {
 		err = errors.Join(err, w.openDerived(n, 0), w.openDerived(n, 1))
 	}
 	return err
+}
+
+// smallOption connects over a route with small buffers, which halve the cost of a run.
+func smallOption(route *memory.Route) rueidis.ClientOption {
+	option := route.Option()
+	option.PipelineMultiplex = 1 // two connections; the default depends on the machine
+	option.ReadBufferEachConn, option.WriteBufferEachConn, option.RingScaleEachConn = 4<<10, 4<<10, 6
+	return option
 }
 
 // recordGaps subscribes beside the node's client, and so gets the same gaps.

@@ -25,6 +25,8 @@ type settings struct {
 	mixed    bool     // every second node has the default Options.Tracking
 	disabled []string // commands that the server lacks
 
+	losesWrites bool // a failover or a restart may return Redis to an older state
+
 	tagged, keyed           bool
 	load, loadMany, getFunc bool
 	nested                  bool // the loader of the second cache reads the first cache
@@ -222,6 +224,7 @@ var dimensions = []dimension{
 		{"mirror", 1, withMirror},
 		{"mirror with StaleLimit", 1, func(s *settings) { withMirror(s); s.mirrorStaleLimit = 2 * s.options.MaxStaleness }},
 	},
+	toggle("failover", 8, func(s *settings) { s.losesWrites = s.redis }),
 }
 
 // conflicts are the combinations that the documentation rules out: no option of the first list goes with one of the second.

@@ -35,6 +35,9 @@ var queuedBehindAnOrphan = scenario{options: []string{"NegativeTTL", "MaxConcurr
 var regressions = map[string]scenario{
 	"the second input of a diamond is stale":                      staleSideOfADiamond,
 	"a transaction meets the queued key of a batch that has left": queuedBehindAnOrphan,
+	"a failover loses the end of an overfilled mirror": {options: []string{"mirror", "failover"}, steps: []step{
+		{do: overfillMirror, lasts: 50 * ms}, {do: promoteReplica, lasts: 300 * ms},
+	}},
 	"Store runs into its caller's deadline": {
 		options: []string{"Store and Remove"},
 		steps:   []step{{do: get}, {after: 100 * ms, do: set, deadline: ms}, {after: 100 * ms, do: remove, deadline: ms}},

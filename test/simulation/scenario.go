@@ -38,6 +38,7 @@ type step struct {
 	repeat  int           // further reads
 	every   time.Duration // the time between their starts
 	lasts   time.Duration // how long a fault or a setting stays
+	down    time.Duration // how long Redis is unreachable after it has lost writes
 	trimmed bool          // after a cut under RequireBus, the broker does not replay what the node has missed
 
 	overflows bool // during a cut, the node's queue of pending invalidations overflows
@@ -121,6 +122,10 @@ const (
 	overfillMirror action = "overfillMirror"
 	dropPushes     action = "dropPushes" // breaks the guarantees, so only tests of the checker use it
 
+	promoteReplica action = "promoteReplica" // the replica lacks the writes of step.lasts
+	restartRedis   action = "restartRedis"   // the snapshot lacks them
+	rollback       action = "rollback"       // is no step: from one of these losses until the nodes have repeated their invalidations
+
 	slowSource  action = "slowSource"
 	crawlSource action = "crawlSource" // a query outlasts the time for which a lease counts as a keepalive
 	slowBatches action = "slowBatches" // a query takes longer with each key
@@ -178,6 +183,7 @@ func (s step) String() string {
 	add(s.repeat != 0, "repeat: %d", s.repeat)
 	duration("every", s.every)
 	duration("lasts", s.lasts)
+	duration("down", s.down)
 	add(s.trimmed, "trimmed: %v", true)
 	add(s.overflows, "overflows: %v", true)
 	return "{" + strings.Join(fields, ", ") + "}"

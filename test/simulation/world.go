@@ -39,6 +39,8 @@ type stage struct {
 	fleet          []*node
 	source         source
 	user           user
+	copies         onlyCopies
+	losing         atomic.Bool // a loss of writes is under way
 
 	ctx           context.Context // of all calls; it ends after the audit
 	callers       sync.WaitGroup
@@ -94,6 +96,13 @@ func inBubble(t *testing.T, f func(*testing.T)) (leaked bool) {
 func (w *world) open() bool {
 	w.plantBystanders()
 	w.redisServer.Disable(w.disabled...)
+	if w.losesWrites {
+		w.redisServer.StartBacklog()
+		if err := w.plantOnlyCopies(); err != nil {
+			w.refused(err)
+			return false
+		}
+	}
 	for id := range w.nodes {
 		if err := w.openNode(id); err != nil {
 			w.refused(err)
@@ -199,6 +208,7 @@ func (w *world) audit() {
 			w.startCaller(func() { w.auditWatcher(n) })
 		}
 	}
+	w.auditOnlyCopies()
 	await(w.idle)
 	time.Sleep(refreshDelay)
 }
@@ -229,6 +239,9 @@ func (w *world) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	var leaks []string
+	if err := w.copies.closeClients(ctx); err != nil {
+		leaks = append(leaks, fmt.Sprintf("Close of the clients of the only copies: %v", err))
+	}
 	for _, n := range w.fleet {
 		if err := n.close(ctx); err != nil {
 			leaks = append(leaks, fmt.Sprintf("Close of node %d: %v", n.id, err))

@@ -1,0 +1,148 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	"github.com/go-nearcache/nearcache/internal/testenv/failovertest"
+)
+
+// This file has the failovers and restarts that lose acknowledged writes, and what the nodes guarantee after them.
+
+// A loss is the period whose writes Redis has lost. It is shorter than the 10 s for which nodes remember them.
+type loss struct {
+	span
+	repeated moment // from here on, the nodes have had the time to repeat their invalidations
+}
+
+// loseWrites keeps the data of this instant, and returns Redis to them after step.lasts. Redis is then unreachable for
+// step.down. It does nothing while another loss is under way.
+func (w *world) loseWrites(s step) {
+	if !w.losing.CompareAndSwap(false, true) {
+		return
+	}
+	l, replace := &loss{span{ended: never}, never}, w.redisServer.Restart
+	if s.do == promoteReplica {
+		w.redisServer.StartBacklog()
+		replace = w.redisServer.Promote
+	}
+	w.record(func(now moment) { l.began, w.h.losses = now, append(w.h.losses, l) })
+	kept := w.redisServer.Snapshot()
+	time.Sleep(s.lasts)
+
+	defer w.beginEvent(rollback, everyNode)()
+	var ends []func()
+	for _, n := range w.fleet {
+		ends = append(ends, w.beginEvent(cut, n.id))
+		n.route.Refuse(memory.All)
+	}
+	replace(kept)
+	_, _ = w.redisServer.Do("DEL", oversizedKey) // otherwise a lost deletion would make overfillMirror last forever
+	w.record(func(now moment) { l.ended = now })
+	time.Sleep(s.down)
+	for i, n := range w.fleet {
+		n.route.Refuse(memory.None)
+		ends[i]()
+	}
+	w.losing.Store(false)
+	w.awaitRepeat(l)
+}
+
+// awaitRepeat waits until the aftermath of the faults is over that keep a node from repeating its invalidations.
+func (w *world) awaitRepeat(l *loss) {
+	for due := false; !due; {
+		time.Sleep(250 * ms)
+		w.record(func(now moment) {
+			if due = !w.h.affected(everyNode, now.at, now.at, with(networkFaults, fillRedis)...); due {
+				l.repeated = now
+			}
+		})
+	}
+}
+
+// afterLosses returns a write as a read may rely on it. A write that Redis may have lost counts only from its repeat.
+// If its node does not repeat it, the result is nil.
+func (h *history) afterLosses(r *read, w *write) *write {
+	for _, l := range h.losses {
+		mayBeLost := w.began.before(l.ended) && l.began.before(w.delivered)
+		if !mayBeLost || r.ended.before(l.ended) {
+			continue
+		}
+		if !h.repeats(w, l) {
+			return nil
+		}
+		again, call := *w, *w.call
+		again.call = &call
+		for _, m := range []*moment{&again.acked, &again.delivered, &again.binding, &call.ended, &call.responded} {
+			if m.before(l.repeated) {
+				*m = l.repeated
+			}
+		}
+		w = &again
+	}
+	return w
+}
+
+// repeats reports whether a node must repeat the invalidation of a lost write. Its cache must have Load or LoadMany,
+// and stay open. Plain writes, deletions by prefix and other programs' writes are not repeated.
+func (h *history) repeats(w *write, l *loss) bool {
+	invalidates := slices.Contains([]action{invalidate, remove, invalidateKey, forget, invalidateTag}, w.do)
+	closed := slices.ContainsFunc(h.events, func(e *event) bool {
+		return e.do == reopenCache && e.node == w.node && e.overlaps(w.began.at, l.repeated.at)
+	})
+	return (h.load || h.loadMany) && (invalidates || h.storesThrough(w.do)) && !closed
+}
+
+// lostWithin reports whether Redis has returned to an older state within a period.
+func (h *history) lostWithin(from, to time.Duration) bool {
+	return slices.ContainsFunc(h.losses, func(l *loss) bool { return from <= l.ended.at && l.ended.at <= to })
+}
+
+// onlyCopies are values that only Redis holds. They have two clients of their own, on routes without faults.
+type onlyCopies struct {
+	failovertest.OnlyCopies
+	clients []*nearcache.Client
+}
+
+func (w *world) plantOnlyCopies() error {
+	const prefix = "only:"
+	for range 2 {
+		client, err := nearcache.Open(w.ctx, nearcache.Options{
+			Redis: smallOption(w.redisServer.NewRoute()), Prefixes: []string{prefix}, Tracking: nearcache.Degrade,
+			MaxBytes: w.options.MaxBytes, MaxStaleness: 10 * time.Second, Logger: w.options.Logger,
+		})
+		if err != nil {
+			return err
+		}
+		w.copies.clients = append(w.copies.clients, client)
+	}
+	return w.copies.Plant(w.ctx, w.copies.clients[0], w.copies.clients[1], prefix, 1)
+}
+
+func (w *world) auditOnlyCopies() {
+	destroyed, err := w.copies.Destroyed(w.ctx)
+	if err != nil {
+		w.refused(err)
+	}
+	w.record(func(moment) { w.h.destroyed = destroyed })
+}
+
+func (c *onlyCopies) closeClients(ctx context.Context) (err error) {
+	for _, client := range c.clients {
+		err = errors.Join(err, client.Close(ctx))
+	}
+	return err
+}
+
+// checkOnlyCopies excuses only FLUSHALL. The values are older than every loss.
+func checkOnlyCopies(h *history) string {
+	if slices.ContainsFunc(h.calls, func(c *call) bool { return c.do == flushRedis }) {
+		return ""
+	}
+	return strings.Join(h.destroyed, "; ")
+}
