@@ -41,8 +41,9 @@ type topologyFault struct {
 
 // A topologyFleet is a deployment, the nodes before it, and everybody who reads, writes and does harm. Its keys are those of topologyClasses, and the mirrored ones.
 //
-// Servers that fail lose what they have acknowledged and not replicated, which no cache can undo. So the writers pause for the moment in which a
+// Servers that fail lose what they have acknowledged and not replicated, which no cache can undo for these keys. So the writers pause for the moment in which a
 // primary is killed or replaced, until its replica has everything: then nothing is lost, and the oracle knows what each read may return.
+// The faults of loss.go lose the writes of further caches, which have a database.
 // Readers never pause. Two primaries of the same keys, each of which answers its own clients, are outside the promise: a primary is
 // not stopped for longer than it takes to be replaced.
 type topologyFleet struct {
@@ -57,6 +58,9 @@ type topologyFleet struct {
 	journal  journal
 
 	bystanders bystanders
+
+	losses            int    // failovers that have lost writes
+	lostInvalidations uint64 // reads that differed from the database after those
 
 	looked, followed atomic.Uint64 // how often a node was looked at during the faults, and followed a replica
 }
@@ -400,7 +404,7 @@ func (f *topologyFleet) violations() (n uint64) {
 	for _, count := range f.oracle.Counts().Violations {
 		n += count
 	}
-	return n + f.bystanders.harmed.Load()
+	return n + f.lostInvalidations + f.bystanders.harmed.Load()
 }
 
 func (f *topologyFleet) summary(took time.Duration) string {
@@ -425,6 +429,7 @@ func (f *topologyFleet) summary(took time.Duration) string {
 	for _, rule := range oracle.Rules() {
 		fmt.Fprintf(&b, "  %-20v %d\n", rule, counts.Violations[rule])
 	}
+	fmt.Fprintf(&b, "  %-20v %d\n", "lost invalidation", f.lostInvalidations)
 	b.WriteString(f.bystanders.summary())
 	faults := 0
 	for _, n := range f.counts {
@@ -566,6 +571,7 @@ func (d clusterDeployment) faults() []topologyFault {
 			}
 			return primary.Restart(ctx)
 		}},
+		topologyFault{"primary killed, writes lost", d.killLosingWrites},
 		topologyFault{"node joins and leaves", func(ctx context.Context, f *topologyFleet) error {
 			added, err := d.AddPrimary(ctx)
 			if err != nil {
@@ -639,6 +645,8 @@ func (d sentinelDeployment) faults() []topologyFault {
 			// It comes back as a primary that does not know, until the sentinels tell it.
 			return f.whileNobodyWrites(func() error { return errors.Join(primary.Restart(ctx), d.AwaitStable(ctx)) })
 		}},
+		topologyFault{"failover, writes lost", d.failOverLosingWrites},
+		topologyFault{"primary killed, writes lost", d.killLosingWrites},
 		topologyFault{"sentinels stopped for a while", func(_ context.Context, _ *topologyFleet) (err error) {
 			for _, s := range d.Sentinels {
 				err = errors.Join(err, s.Pause())
