@@ -96,8 +96,9 @@ type actor struct {
 	mu        sync.Mutex
 	tallies   [callKinds]callTally
 	streak    streak
-	misreport string // the first report of Health or Stats that a read contradicts
-	stale     string // the first read that the oracle refused
+	misreport string    // the first report of Health or Stats that a read contradicts
+	stale     string    // the first read that the oracle refused
+	losses    []finding // of an event in which Redis loses writes
 }
 
 func (a *actor) String() string { return a.client.name + "/" + string(a.phase) }

@@ -118,16 +118,20 @@ func openClient(ctx context.Context, options nearcache.Options, requireBus bool)
 	return client, func(ctx context.Context) error { return errors.Join(client.Close(ctx), closeBus(ctx)) }, nil
 }
 
-// openTyped opens a client with a cache for its writes. reader adds what it reads.
-func openTyped(ctx context.Context, a *actor, reader func(*nearcache.Client, *subject) (getter, error)) (*subject, error) {
-	options := nearcache.Options{Redis: a.tap.rueidisOption(), Prefixes: []string{a.readPrefix(), a.ownPrefix}, MaxBytes: 16 << 20}
+func (a *actor) typedOptions(through *tap, prefixes ...string) nearcache.Options {
+	options := nearcache.Options{Redis: through.rueidisOption(), Prefixes: prefixes, MaxBytes: 16 << 20}
 	if options.StartWithoutRedis = a.client.early; a.drill.untimed {
 		options.RemoteTimeout = patientDeadline
 	}
 	if a.client.byKey {
 		options.Tracking = nearcache.RequireKeyTracking
 	}
-	client, closeClient, err := openClient(ctx, options, a.client.announced)
+	return options
+}
+
+// openTyped opens a client with a cache for its writes. reader adds what it reads.
+func openTyped(ctx context.Context, a *actor, reader func(*nearcache.Client, *subject) (getter, error)) (*subject, error) {
+	client, closeClient, err := openClient(ctx, a.typedOptions(a.tap, a.readPrefix(), a.ownPrefix), a.client.announced)
 	if err != nil {
 		return nil, err
 	}

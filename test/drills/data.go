@@ -192,13 +192,20 @@ func (w *outsider) change(ctx context.Context, key int) error {
 
 // losslessly replaces a primary while the outsider pauses and the replica has all that it wrote. The clients of the drill do not pause.
 func (w *outsider) losslessly(ctx context.Context, replace func(old *redistest.Server) error) error {
+	return w.pausing(ctx, func(old *redistest.Server) error {
+		if err := rig.AwaitReplicated(ctx, old); err != nil {
+			return err
+		}
+		return replace(old)
+	})
+}
+
+// pausing replaces a primary while the outsider pauses.
+func (w *outsider) pausing(ctx context.Context, replace func(old *redistest.Server) error) error {
 	w.gate.Lock()
 	defer w.gate.Unlock()
 	old, err := w.site.primary(ctx)
 	if err != nil {
-		return err
-	}
-	if err := rig.AwaitReplicated(ctx, old); err != nil {
 		return err
 	}
 	if err := replace(old); err != nil {

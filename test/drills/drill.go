@@ -134,6 +134,7 @@ func (d *drill) run(ctx context.Context) ([]*outcome, error) {
 	for _, a := range d.actors {
 		a.mu.Lock()
 		all[a].tallies, all[a].stale, all[a].misreport = a.tallies, a.stale, a.misreport
+		all[a].Findings = a.losses
 		a.mu.Unlock()
 		a.spawn(ctx, a.close)
 	}

@@ -25,6 +25,7 @@ type drillEvent struct {
 	goRedis  bool   // only go-redis and Attach take part
 	atomic   bool   // slots move by atomic migration, which needs Redis 8.4 or Valkey 9
 	dropIns  bool   // only the drop-in clients and their plain clients take part
+	lossy    bool   // Redis loses acknowledged writes; only loader, RequireBus and RequireKeyTracking take part
 
 	replacesPrimary bool // sentinels or a name make another server the primary
 
@@ -58,6 +59,10 @@ var drillEvents = append([]*drillEvent{
 	{name: "sentinel-address-reused", topology: watched, do: reuseSentinelAddress},
 	{name: "cluster-failover", topology: clustered, replicas: true, do: clusterFailover},
 	{name: "cluster-crash", topology: clustered, replicas: true, detectsFailures: true, do: clusterCrash},
+	{name: "lossy-sentinel-failover", topology: watched, lossy: true, do: losingWrites(stopReplication, failOverBySentinel, nil)},
+	{name: "lossy-cluster-crash", topology: clustered, lossy: true, replicas: true, detectsFailures: true, do: losingWrites(stopReplication, crash, awaitSuccessor)},
+	{name: "lossy-name-crash", topology: named, lossy: true, do: losingWrites(stopReplication, crash, takeOverSoon)},
+	{name: "lossy-restart", lossy: true, do: losingWrites(saveSnapshot, crash, startAgain)},
 	{name: "resharding", topology: clustered, harmless: true, prepare: shareRedis, do: reshard},
 	{name: "scale-out", topology: clustered, harmless: true, do: scaleOut},
 	{name: "atomic-resharding", topology: clustered, harmless: true, atomic: true, do: reshard},
@@ -99,6 +104,9 @@ func eventNamed(name string) *drillEvent {
 func (e *drillEvent) clientsOf(names []string) []*drillClient {
 	chosen := lists.Filter(drillClients, func(c *drillClient) bool {
 		if e.overload != nil && c.name != typedSide && c.name != keyTracking {
+			return false
+		}
+		if e.lossy && !c.sourced && !c.announced && !c.byKey {
 			return false
 		}
 		if e.dropIns && c.typed() {

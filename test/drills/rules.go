@@ -13,8 +13,11 @@ import (
 type check string
 
 const (
-	// Rule 1: the staleness bound and Fresh hold.
-	staleRead check = "1 stale read"
+	// Rule 1: the staleness bound and Fresh hold. After Redis has lost writes, reads soon agree with the database again,
+	// and the values that only Redis holds are still there.
+	staleRead        check = "1 stale read"
+	lostInvalidation check = "1 lost invalidation"
+	destroyedValue   check = "1 destroyed value"
 
 	// Rule 2: a drop-in client fails no call through an event in which its plain client fails none of that kind.
 	failedStart check = "2 failed start"
@@ -49,7 +52,9 @@ const (
 func (c check) isRate() bool { return c == moreCommands || c == moreTokens }
 
 // inexcusable reports whether one instance counts, although it may not repeat.
-func (c check) inexcusable() bool { return c == staleRead || c == panicked }
+func (c check) inexcusable() bool {
+	return c == staleRead || c == lostInvalidation || c == destroyedValue || c == panicked
+}
 
 // timed reports whether a slow machine alone can fail the check. A start has timeouts that a drop-in client cannot raise.
 func (c check) timed() bool {
