@@ -147,6 +147,18 @@ var faults = []fault{
 	{"a mirror forgets a push that arrives during a fetch", "mirror/state.go",
 		"if k.step != queued {\n\t\te := m.table.find(key)", "if PLANTED && k.step == reading { return }\nOLD"},
 
+	// The repeat after a failover.
+	{"failover: any sample proves replication", "internal/redis/servers/replication.go",
+		"earlier.offset < s.forkOffset", "(PLANTED || OLD)"},
+	{"failover: an outage makes a node forget", "internal/redis/l2/failover.go",
+		"limit := localcache.Now().Add(-maxRemembered)", "OLD\nif PLANTED { limit = localcache.Now().Add(-lossWindow) }"},
+	{"failover: a pending deletion is not remembered", "internal/redis/l2/pending.go",
+		"p.store.Acknowledged.remember(keys[n], extra.queued[keys[n]].gone, origins[n])", "if !PLANTED { OLD }"},
+	{"failover: the repeat deletes a later plain write", "internal/redis/l2/acknowledged.go",
+		"a.forget(key)", "if !PLANTED { OLD }"},
+	{"failover: a cache without a loader repeats", "internal/cache/node/listener.go",
+		"!c.Reloads", "OLD && !PLANTED"},
+
 	// Sessions.
 	{"a request with a token does not fence", "session/session.go",
 		`if token != "" {`, `if token != "" && !PLANTED {`},
