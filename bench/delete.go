@@ -24,7 +24,9 @@ func deletions(ctx context.Context, server *redistest.Server, rounds int) ([]row
 	for i := range ids {
 		ids[i] = id(i)
 	}
-	client, cache, err := open(ctx, server, 0, nearcache.Config[string]{Codec: nearcache.String()})
+	// With a loader, the node also remembers each deletion for a failover.
+	load := func(context.Context, string) (string, error) { return "", nearcache.ErrNotFound }
+	client, cache, err := open(ctx, server, 0, nearcache.Config[string]{Codec: nearcache.String(), Load: load})
 	if err != nil {
 		return nil, err
 	}
