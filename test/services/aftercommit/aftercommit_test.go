@@ -47,6 +47,7 @@ func (u *eagerUser) AfterSave(tx *gorm.DB) error {
 
 func TestDeleteInAfterSaveLeavesAStaleRow(t *testing.T) {
 	s := start(t, postgrestest.Start(t), 0)
+	harness.Check(t, orm.Callback().Update().Remove("cache"))
 	harness.Check(t, orm.Save(&eagerUser{"1", "new", s}).Error)
 
 	row, err := load(t.Context(), "1")
@@ -66,6 +67,13 @@ func inTransaction(ctx context.Context, run func(*gorm.DB) error) error {
 	return inWrite(ctx, func(session *gorm.DB) error { return session.Transaction(run) })
 }
 
+// statement returns a function that runs one statement inside write.
+func statement(run func(*gorm.DB) *gorm.DB) func(context.Context) error {
+	return func(ctx context.Context) error {
+		return inWrite(ctx, func(session *gorm.DB) error { return run(session).Error })
+	}
+}
+
 func TestGormWrites(t *testing.T) {
 	server := postgrestest.Start(t)
 	refusal := errors.New("out of stock")
@@ -82,7 +90,7 @@ func TestGormWrites(t *testing.T) {
 		run:  func(ctx context.Context) error { return save(ctx, &User{"1", "new"}) },
 		want: []string{"new", "old", absent},
 	}, {
-		// GORM runs the hook in one transaction, and inserts the row in a second one.
+		// GORM tries an update in one transaction, and inserts the row in a second one.
 		name: "Save of a new row",
 		run:  func(ctx context.Context) error { return save(ctx, &User{"3", "new"}) },
 		want: []string{"old", "old", "new"},
@@ -151,15 +159,71 @@ func TestGormWrites(t *testing.T) {
 		want: []string{absent, absent, absent},
 	}, {
 		name: "UpdateColumn, which runs no hook",
+		run: statement(func(session *gorm.DB) *gorm.DB {
+			return session.Model(&[]User{{ID: "1"}, {ID: "2"}}).UpdateColumn("name", "new")
+		}),
+		want: []string{"new", "new", absent},
+	}, {
+		name: "a slice of pointers, as associations have",
+		run:  statement(func(session *gorm.DB) *gorm.DB { return session.Save([]*User{{"1", "new"}, {"3", "new"}}) }),
+		want: []string{"new", "old", "new"},
+	}, {
+		name: "later work with the context of an earlier write",
 		run: func(ctx context.Context) error {
+			var later context.Context
+			err := write(ctx, func(ctx context.Context) error {
+				later = context.WithoutCancel(ctx)
+				return nil
+			})
+			return errors.Join(err, save(later, &User{"1", "new"}))
+		},
+		want: []string{"new", "old", absent},
+	}, {
+		name: "a slice without Returning",
+		run: statement(func(session *gorm.DB) *gorm.DB {
+			return session.Model(&[]User{}).Where("name = 'old'").Update("name", "new")
+		}),
+		fails: "clause.Returning",
+		want:  unchanged,
+	}, {
+		name: "Returning into one struct",
+		run: statement(func(session *gorm.DB) *gorm.DB {
+			return session.Model(&User{}).Clauses(clause.Returning{}).Where("name = 'old'").Update("name", "new")
+		}),
+		fails: "clause.Returning",
+		want:  unchanged,
+	}, {
+		name: "a deletion that returns into one struct",
+		run: statement(func(session *gorm.DB) *gorm.DB {
+			return session.Model(&[]User{}).Clauses(clause.Returning{}).Where("name = 'old'").Delete(&User{})
+		}),
+		fails: "clause.Returning",
+		want:  unchanged,
+	}, {
+		name:  "a deletion by a list of IDs",
+		run:   statement(func(session *gorm.DB) *gorm.DB { return session.Delete(&[]User{}, []string{"1", "2"}) }),
+		fails: "clause.Returning",
+		want:  unchanged,
+	}, {
+		name: "Create from a map",
+		run: statement(func(session *gorm.DB) *gorm.DB {
+			return session.Model(&User{}).Create(map[string]any{"ID": "3", "Name": "new"})
+		}),
+		fails: "clause.Returning",
+		want:  unchanged,
+	}, {
+		name: "an association",
+		run: func(ctx context.Context) error {
+			type Family struct {
+				ID    string
+				Users []User `gorm:"foreignKey:Name"`
+			}
 			return inWrite(ctx, func(session *gorm.DB) error {
-				return errors.Join(
-					session.Model(&[]User{{ID: "1"}, {ID: "2"}}).UpdateColumn("name", "new").Error,
-					changed(session.Statement.Context, "user:1"),
-				)
+				return session.Model(&Family{ID: "old"}).Association("Users").Clear()
 			})
 		},
-		want: []string{"new", "old", absent}, // nobody has recorded user 2
+		fails: "clause.Returning",
+		want:  unchanged,
 	}} {
 		t.Run(test.name, func(t *testing.T) {
 			s := start(t, server, 0)

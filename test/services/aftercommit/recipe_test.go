@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"sync"
 
 	"gorm.io/gorm"
 
@@ -24,25 +25,29 @@ type changesKey struct{}
 
 // write calls run, which must end its transactions, and then invalidates the changed keys.
 func write(ctx context.Context, run func(context.Context) error) (err error) {
-	if ctx.Value(changesKey{}) != nil {
-		return run(ctx) // the outermost call invalidates
-	}
-	var keys []string
+	var recorded sync.Map
 	defer func() { // also after an error or a panic: the commit may have succeeded
+		var keys []string
+		for key := range recorded.Range {
+			keys = append(keys, key.(string))
+		}
+		_ = changed(ctx, keys...) // an outer write repeats them after its commit
 		if failure := client.Invalidate(ctx, keys...); !errors.Is(failure, nearcache.ErrPending) {
 			err = errors.Join(err, failure)
 		}
 	}()
-	return run(context.WithValue(ctx, changesKey{}, &keys))
+	return run(context.WithValue(ctx, changesKey{}, &recorded))
 }
 
-// changed records a Redis key. Call it on the goroutine of write.
-func changed(ctx context.Context, key string) error {
-	keys, ok := ctx.Value(changesKey{}).(*[]string)
+// changed records Redis keys.
+func changed(ctx context.Context, keys ...string) error {
+	recorded, ok := ctx.Value(changesKey{}).(*sync.Map)
 	if !ok {
 		return errors.New("change cached rows inside write, with its context")
 	}
-	*keys = append(*keys, key)
+	for _, key := range keys {
+		recorded.Store(key, nil)
+	}
 	return nil
 }
 
@@ -63,14 +68,44 @@ func rename(ctx context.Context, id, name string) error {
 	})
 }
 
-func (u *User) AfterSave(tx *gorm.DB) error {
-	if u.ID == "" {
-		return errors.New("the changed users are unknown: set the ID, or use clause.Returning")
-	}
-	return changed(tx.Statement.Context, "user:"+u.ID)
+// register runs once. Callbacks also see the statements that skip hooks.
+func register(orm *gorm.DB) error {
+	const commit = "gorm:commit_or_rollback_transaction"
+	return errors.Join(
+		orm.Callback().Create().Before(commit).Register("cache", recordUsers),
+		orm.Callback().Update().Before(commit).Register("cache", recordUsers),
+		orm.Callback().Delete().Before(commit).Register("cache", recordUsers))
 }
 
-func (u *User) AfterDelete(tx *gorm.DB) error { return u.AfterSave(tx) }
+func recordUsers(tx *gorm.DB) {
+	if tx.Error != nil || tx.Statement.Table != "users" {
+		return
+	}
+	var users []User
+	switch model := tx.Statement.ReflectValue.Interface().(type) {
+	case User:
+		clauses := tx.Statement.Clauses
+		if clauses["WHERE"].Name == "" || clauses["RETURNING"].Name == "" { // otherwise GORM counts one row only
+			users = []User{model}
+		}
+	case []User:
+		users = model
+	case []*User:
+		for _, user := range model {
+			users = append(users, *user)
+		}
+	}
+	var keys []string
+	for _, user := range users {
+		if user.ID != "" {
+			keys = append(keys, "user:"+user.ID)
+		}
+	}
+	if tx.RowsAffected > int64(len(keys)) {
+		_ = tx.AddError(errors.New("unknown users changed: use &[]User{} with clause.Returning"))
+	}
+	_ = tx.AddError(changed(tx.Statement.Context, keys...))
+}
 
 func save(ctx context.Context, user *User) error {
 	return write(ctx, func(ctx context.Context) error {

@@ -50,6 +50,7 @@ func start(t *testing.T, server *postgrestest.Server, sourceLag time.Duration) *
 	harness.Check(t, err)
 	orm, err = gorm.Open(postgres.New(postgres.Config{Conn: db}), &gorm.Config{Logger: logger.Discard})
 	harness.Check(t, err)
+	harness.Check(t, register(orm))
 
 	redis := nearcachetest.NewRedis(t)
 	options := nearcache.Options{Prefixes: []string{"user:"}, RemoteTimeout: time.Minute}
