@@ -35,7 +35,8 @@ func (c *cache) invalidate(ctx context.Context, keys []string) error {
 }
 
 // Invalidate is [Cache.Invalidate] for Redis keys, prefix included, whichever cache or program they belong to. An item
-// of a Tagged cache is named by its Config.Prefix followed by the key that Get takes.
+// of a Tagged cache is named by its Config.Prefix followed by the key that Get takes. That cache must be open on this
+// client, or the item stays.
 //
 // A key outside Options.Prefixes is deleted too, but the first one causes a warning, because it may lack its prefix.
 func (c *Client) Invalidate(ctx context.Context, keys ...string) error {
