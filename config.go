@@ -79,7 +79,7 @@ type Config[V any] struct {
 	//
 	// Values for keys that were not requested are ignored, and counted in CacheStats.LoadsUnasked. A value under
 	// another encoding of a requested key is ignored too, and also logged. So is the first result that has only other
-	// keys. Leases, timeout, context and panics are as for Load.
+	// keys, and no more than were requested. Leases, timeout, context and panics are as for Load.
 	LoadMany func(ctx context.Context, keys []string) (map[string]V, error)
 
 	// NotFound is the program's own error for an item that does not exist, such as sql.ErrNoRows. Default nil.

@@ -41,12 +41,13 @@ func (p *Pipeline) WarnOnce(m Mistake, message string) {
 }
 
 // noteUnrequested warns if LoadMany has returned only items that it was not asked for. Its map then probably has
-// another column as the key. A loader that returns more items than keys, such as a whole table, is excused.
+// another column as the key. More items than keys may be a whole table, which need not have a requested key. A loader
+// that has returned such a table with a requested key is excused.
 func (p *Pipeline) noteUnrequested(keys, items, unrequested int) {
-	switch {
-	case items > keys:
+	switch hasRequested := unrequested < items; {
+	case items > keys && hasRequested:
 		p.Excuse(OtherKeys)
-	case items > 0 && unrequested == items:
+	case items > 0 && items <= keys && !hasRequested:
 		p.WarnOnce(OtherKeys, "nearcache: LoadMany returns none of the keys that it was asked for, but others, "+
 			"so the items count as not found: return each item under the requested key, without Config.Prefix")
 	}
