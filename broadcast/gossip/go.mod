@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/go-nearcache/nearcache => ../..
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261230222456-8e57e424c262
+	github.com/go-nearcache/nearcache v0.0.0-20261231010936-006cee297ed1
 	github.com/hashicorp/memberlist v0.7.0
 	github.com/miekg/dns v1.1.73
 	go.uber.org/goleak v1.3.0

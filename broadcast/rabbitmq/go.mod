@@ -3,7 +3,7 @@ module github.com/go-nearcache/nearcache/broadcast/rabbitmq
 go 1.26.0
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261230222456-8e57e424c262
+	github.com/go-nearcache/nearcache v0.0.0-20261231010936-006cee297ed1
 	github.com/rabbitmq/amqp091-go v1.16.0
 	go.uber.org/goleak v1.3.0
 )

@@ -7,8 +7,8 @@ replace github.com/go-nearcache/nearcache => ../..
 replace github.com/go-nearcache/nearcache/goredis => ../../goredis
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261230222456-8e57e424c262
-	github.com/go-nearcache/nearcache/goredis v0.0.0-20261230222456-8e57e424c262
+	github.com/go-nearcache/nearcache v0.0.0-20261231010936-006cee297ed1
+	github.com/go-nearcache/nearcache/goredis v0.0.0-20261231010936-006cee297ed1
 	github.com/redis/go-redis/v9 v9.23.0
 	go.uber.org/goleak v1.3.0
 )
