@@ -109,7 +109,7 @@ func checkExtraAttempt(h *history, r *read) string {
 	if !r.stores() || r.inner || h.onTransaction(r.call) {
 		return ""
 	}
-	if l := h.firstSuccess(r); l != nil && r.ended.at > l.ended.at+h.margin() {
+	if l := h.firstSuccess(r); l != nil && r.ended.at > l.ended.at+h.noticedWithin(r, l) {
 		return fmt.Sprintf("it went on waiting after a load had succeeded at %v", l.ended.at)
 	}
 	if r.err == nil || r.left || r.expired() {
@@ -127,6 +127,16 @@ func checkExtraAttempt(h *history, r *read) string {
 		}
 	}
 	return ""
+}
+
+// noticedWithin returns how long a reader may take to learn that a load has ended. With RequireBus, nothing announces
+// a stored load, so the readers on other nodes poll.
+func (h *history) noticedWithin(r *read, l *load) time.Duration {
+	const longestPoll = 50 * ms
+	if h.requiresBus() && l.node != r.node {
+		return h.margin() + longestPoll
+	}
+	return h.margin()
 }
 
 // firstSuccess returns which has succeeded first: the hedged load of a single read, or the stored load beside it.

@@ -447,6 +447,9 @@ var nearMisses = []struct {
 	{"a wait for the hedged load after the first", "an extra attempt only adds a chance", cacheReader, mutant{
 		behindSlowLoad(step{do: getMany, keys: hotKeys}, 1200*ms), slowRead(1),
 	}},
+	{"RequireBus, and a wait for more than one poll", "an extra attempt only adds a chance", cacheReader, mutant{
+		pollingBesideHedge, func(_ *history, reads []*read) { reads[1].ended.at += 50 * ms },
+	}},
 	{"a transaction that a loader is known to ignore", "an extra attempt only adds a chance", cacheReader, mutant{
 		scenario{options: []string{"LoadMany", "LoadTimeout 2s"}, steps: []step{
 			{do: get, key: absentKey},

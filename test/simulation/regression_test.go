@@ -664,6 +664,7 @@ var regressions = map[string]scenario{
 		{after: ms, do: getItem, repeat: 2, every: 60 * ms},
 		{do: invalidate},
 	}},
+	"RequireBus, and a reader that polls beside its hedged load": pollingBesideHedge,
 	"RetryAfter ends with the last good value": {options: []string{"RetryAfter"}, steps: []step{
 		{do: get}, {after: 100 * ms, do: cutLink, lasts: 1500 * ms}, {do: failSource, lasts: 50 * ms}, {do: writeDirectly}, {after: 5 * ms, do: get},
 		{after: 60 * ms, do: invalidate, node: 1}, {after: 60 * ms, do: get},
@@ -673,6 +674,15 @@ var regressions = map[string]scenario{
 		{after: ms, do: get, cache: 1}, {after: 3 * ms, do: invalidate, node: 1}, {after: 280 * ms, do: get, cache: 1, bound: fresh},
 	}},
 }
+
+// pollingBesideHedge has a reader whose hedged load still runs when another node's batch ends.
+var pollingBesideHedge = scenario{options: []string{"RequireBus", "LoadMany", "TTL 1m"}, steps: []step{
+	{do: getItem, key: 12},
+	{do: getItem, node: 1, key: 13},
+	{after: 300 * ms, do: slowSource, lasts: 3000 * ms},
+	{after: ms, do: getMany, keys: 3},
+	{do: getItem, node: 1, deadline: 400 * ms},
+}}
 
 func TestRegressions(t *testing.T) {
 	t.Parallel()
