@@ -26,8 +26,9 @@ const (
 // invalidations. After a failover, it repeats those that the successor may lack.
 type watcher struct {
 	*Acknowledged
-	journal *journal
-	samples []servers.ReplicationSample // oldest first, within lossWindow of the newest
+	journal  *journal
+	samples  []servers.ReplicationSample // oldest first, within lossWindow of the newest
+	reported bool                        // report has run
 }
 
 func (w *watcher) run(ctx context.Context) {
@@ -108,7 +109,7 @@ func (w *watcher) sample(ctx context.Context) {
 func (w *watcher) endIfEmpty() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.journal.oldest() != nil || w.journal.dropped {
+	if w.journal.oldest() != nil || w.journal.dropped && !w.reported {
 		return false
 	}
 	delete(w.journals, w.journal.origin)
@@ -139,13 +140,13 @@ func (w *watcher) replicatedBefore(successor servers.ReplicationSample) localcac
 	return math.MinInt64
 }
 
-// repeat empties the journal, except for the invalidations that a plain write holds. It queues those from proven onward
-// as pending deletions, and returns their number.
+// repeat empties the journal, except for the invalidations that must wait. It queues those from proven onward as
+// pending deletions, and returns their number.
 func (w *watcher) repeat(proven localcache.Instant) (repeated int) {
 	for batch := range slices.Chunk(w.listed(), batchKeys) { // release the lock between batches: writes need it too
 		w.mu.Lock()
 		for _, i := range batch {
-			if w.byName[i.name] != i || i.writers > 0 {
+			if w.byName[i.name] != i || w.mustWait(i) {
 				continue
 			}
 			w.remove(i)
@@ -157,6 +158,12 @@ func (w *watcher) repeat(proven localcache.Instant) (repeated int) {
 	}
 	w.Repeated.Add(uint64(repeated))
 	return repeated
+}
+
+// mustWait reports whether a plain write holds an invalidation, or its key has no open owner. Such a key's repeat would
+// be remembered for the placeholder, and so be repeated without end. The caller holds the lock.
+func (w *watcher) mustWait(i *invalidation) bool {
+	return i.writers > 0 || w.store.Servers.Of("", i.key).IsPlaceholder()
 }
 
 // listed returns the journal's invalidations.
@@ -186,18 +193,20 @@ func (w *watcher) queue(i *invalidation) (queued bool) {
 // report logs a failover. The placeholder is no server that has failed, so its repeats are only counted.
 func (w *watcher) report(repeated int, proven localcache.Instant) {
 	j := w.journal
+	w.reported = true
+	if j.server.IsPlaceholder() {
+		return
+	}
 	w.mu.Lock()
 	lost, until := j.dropped && j.lastDropped >= proven, j.lastDropped
-	j.dropped = false
 	w.mu.Unlock()
 
 	server, count := slog.String("server", j.server.Node.Address), slog.Int("repeated", repeated)
-	switch {
-	case lost:
+	if lost {
 		w.store.Logger.Error("nearcache: a failover may have lost invalidations that this node no longer remembers: "+
 			"repeat those from before the logged time", server, count, slog.Time("until", until.Time()))
-	case !j.server.IsPlaceholder():
-		w.store.Logger.Info("nearcache: a primary was replaced or restarted, so recent invalidations are repeated",
-			server, count)
+		return
 	}
+	w.store.Logger.Info("nearcache: a primary was replaced or restarted, so recent invalidations are repeated",
+		server, count)
 }
