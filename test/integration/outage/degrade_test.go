@@ -446,15 +446,20 @@ func TestDegradeWhenTheCanaryIsNotHeard(t *testing.T) {
 		server := StartMemory(t)
 		options := OptionsFor(server)
 		options.Canary, options.MaxStaleness = 20*time.Millisecond, 100*time.Millisecond
+		var logs Logs
+		options.Logger = logs.Logger()
 		Degrading(&options, time.Minute)
 		client := Open(t, options)
 		cache := NewCache(t, client, nearcache.Config[string]{Codec: nearcache.String(), Load: FromSource})
 
 		server.DropPushes(true)
 		AwaitMode(t, client, nearcache.ModeTTL)
-		if reason := client.Health().Reason; !strings.Contains(reason, "Options.Canary") {
+		// The next connection's test write fails too, and may already have replaced the reason.
+		reason := client.Health().Reason
+		if !strings.Contains(reason, "Options.Canary") && !strings.Contains(reason, "caused no invalidation") {
 			t.Errorf("reason %q", reason)
 		}
+		Eventually(t, "the log blames the canary", func() bool { return strings.Contains(logs.String(), "Options.Canary") })
 		unpromised(t, server, client, cache)
 
 		server.DropPushes(false)
