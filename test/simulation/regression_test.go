@@ -681,7 +681,7 @@ var pollingBesideHedge = scenario{options: []string{"RequireBus", "LoadMany", "T
 	{do: getItem, node: 1, key: 13},
 	{after: 300 * ms, do: slowSource, lasts: 3000 * ms},
 	{after: ms, do: getMany, keys: 3},
-	{after: 2 * ms, do: getItem, node: 1, deadline: 400 * ms},
+	{after: 25 * ms, do: getItem, node: 1, deadline: 400 * ms},
 }}
 
 func TestRegressions(t *testing.T) {
