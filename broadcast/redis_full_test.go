@@ -26,3 +26,20 @@ func TestConformanceRedisShardedSingle(t *testing.T) {
 func TestConformanceRedisStreamsForgetting(t *testing.T) {
 	conformStreams(t, "redis-streams-forgetting", redistest.Config{})
 }
+
+func TestConformanceRedisSharded(t *testing.T) {
+	conform(t, broadcasttest.Config{
+		Name: "redis-sharded",
+		Start: func(t testing.TB) broadcasttest.Harness {
+			testutil.ParallelScenario(t)
+			if h := takeoverHarness(t, broadcast.NewRedisSharded); h != nil {
+				return h
+			}
+			return shardedHarness{startSharded(t)}
+		},
+	})
+}
+
+func TestConformanceRedisStreams(t *testing.T) {
+	conformStreams(t, "redis-streams", redistest.Config{Persistent: true})
+}

@@ -271,19 +271,6 @@ func handOver(t testing.TB, old, next *redistest.Server) {
 	awaitInfo(t, next, "role", "master")
 }
 
-func TestConformanceRedisSharded(t *testing.T) {
-	conform(t, broadcasttest.Config{
-		Name: "redis-sharded",
-		Start: func(t testing.TB) broadcasttest.Harness {
-			testutil.ParallelScenario(t)
-			if h := takeoverHarness(t, broadcast.NewRedisSharded); h != nil {
-				return h
-			}
-			return shardedHarness{startSharded(t)}
-		},
-	})
-}
-
 // streamsHarness adds trimming.
 type streamsHarness struct{ namedHarness }
 
@@ -324,10 +311,6 @@ func TestRedisStreamOfAnotherType(t *testing.T) {
 			t.Errorf("%s: the other topic has the gaps %v", key, gaps)
 		}
 	}
-}
-
-func TestConformanceRedisStreams(t *testing.T) {
-	conformStreams(t, "redis-streams", redistest.Config{Persistent: true})
 }
 
 func conformStreams(t *testing.T, name string, config redistest.Config) {
