@@ -10,7 +10,7 @@ demo:
 	@test -n "$(REDIS_ADDR)" || scripts/install redis-server redis-cli
 	@GOFLAGS="$$(scripts/goflags)" go run -C examples -gcflags=github.com/go-nearcache/nearcache/...= ./quickstart
 
-## test the root module, goredis and the simulation
+## test the root module and goredis, without the slow packages
 ## RACE=1 adds the race detector; TESTFLAGS go to go test
 test:
 	@scripts/test $(TESTFLAGS)

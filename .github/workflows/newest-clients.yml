@@ -30,6 +30,7 @@ jobs:
       matrix:
         command:
           - make test RACE=1
+          - RACE=1 scripts/test --slow
           - go test ./goredis/differentialtest -timeout 40m -seeds 100
           - go test ./goredis/librarytest
           - scripts/test-go-redis
