@@ -17,24 +17,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-// runCountingLoads runs a subtest that must load each of its keys once. A reader that has waited for a second loads too
-// if the lease's holder seems unresponsive, as on a stalled machine. So an attempt that took that long is repeated.
-func runCountingLoads(t *testing.T, name string, attempt func(t *testing.T) (keys int, loads int64)) {
-	t.Helper()
-	Eventually(t, name+" loads each key once", func() bool {
-		stalled := false
-		t.Run(name, func(t *testing.T) {
-			began := time.Now()
-			keys, loads := attempt(t)
-			stalled = loads > int64(keys) && time.Since(began) >= time.Second
-			if loads != int64(keys) && !stalled {
-				t.Errorf("%d keys were loaded %d times by two nodes", keys, loads)
-			}
-		})
-		return !stalled
-	})
-}
-
 // Each feature works on keys of all shards at once, on two nodes.
 func TestClusterFeatures(t *testing.T) {
 	t.Parallel()
@@ -71,7 +53,7 @@ func TestClusterFeatures(t *testing.T) {
 		return items
 	}
 
-	runCountingLoads(t, "GetMany", func(t *testing.T) (int, int64) {
+	t.Run("GetMany", func(t *testing.T) {
 		var loads atomic.Int64
 		load := func(_ context.Context, key string) (string, error) { loads.Add(1); return "loaded " + key, nil }
 		mine, theirs := pair(t, nearcache.Config[string]{Load: load})
@@ -86,13 +68,14 @@ func TestClusterFeatures(t *testing.T) {
 			})
 		}
 		reading.Wait()
-		loaded := loads.Load()
+		if loads.Load() != int64(len(keys)) {
+			t.Errorf("%d items were loaded %d times by two nodes", len(keys), loads.Load())
+		}
 		Eventually(t, "L1 holds keys of all shards", func() bool {
 			_, err := mine.GetMany(t.Context(), keys)
 			Check(t, err)
 			return !slices.ContainsFunc(keys, func(key string) bool { return !InLocal(mine, key) })
 		})
-		return len(keys), loaded
 	})
 
 	t.Run("LoadMany", func(t *testing.T) {
@@ -239,7 +222,7 @@ func TestClusterFeatures(t *testing.T) {
 		}
 	})
 
-	runCountingLoads(t, "leases", func(t *testing.T) (int, int64) {
+	t.Run("leases", func(t *testing.T) {
 		var running, loads atomic.Int64
 		gate := make(chan struct{})
 		load := func(_ context.Context, key string) (string, error) {
@@ -262,12 +245,14 @@ func TestClusterFeatures(t *testing.T) {
 			}
 		}
 		Eventually(t, "one load a key runs, and the other node waits", func() bool { // and looks again, and waits again, when it is pushed
-			return running.Load() >= int64(len(some)) &&
+			return running.Load() == int64(len(some)) &&
 				n.Client.Stats().Caches[t.Name()].LeaseWaits+other.Stats().Caches[t.Name()].LeaseWaits >= uint64(len(some))
 		})
 		close(gate)
 		reading.Wait()
-		return len(some), loads.Load()
+		if loads.Load() != int64(len(some)) {
+			t.Errorf("%d keys were loaded %d times", len(some), loads.Load())
+		}
 	})
 
 	t.Run("GetMany after connections are killed", func(t *testing.T) {
