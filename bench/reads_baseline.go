@@ -12,10 +12,10 @@ import (
 // serveReads that miss.
 const readTurns = 100
 
-var readSuites = []string{"hit", "getmany", "miss"}
+var readSuites = []string{"hit", "tagged hit", "getmany", "miss", "delete"}
 
-// readsAgainst compares the time of reads with that of another build. Each sample comes from a new pair of processes,
-// as in writesAgainst.
+// readsAgainst compares the time of reads and deletions with that of another build. Each sample comes from a new pair
+// of processes, as in writesAgainst.
 func readsAgainst(program, baseline string, pairs int) (rows []row, err error) {
 	samples := make([][]float64, len(readSuites))
 	for range pairs {

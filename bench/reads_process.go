@@ -22,8 +22,7 @@ func serveTurns(ctx context.Context) error {
 	return serveWrites(ctx)
 }
 
-// serveReads runs turns of the reads that the suites hit, getmany and miss measure. It gets the name of a suite, and
-// replies with the nanoseconds of one read.
+// serveReads runs turns of single calls. It gets a name from readSuites, and replies with the nanoseconds of one call.
 func serveReads(ctx context.Context) error {
 	const hot, cold = 1024, 1 << 16
 	server, err := redistest.Run(ctx, redistest.Config{})
@@ -39,7 +38,9 @@ func serveReads(ctx context.Context) error {
 	if _, err := seed(ctx, data, hot+cold); err != nil {
 		return err
 	}
-	client, cache, err := open(ctx, server, 256<<20, nearcache.Config[string]{Codec: nearcache.String()})
+	// No read calls this loader, but with it the node remembers each deletion for a failover.
+	load := func(context.Context, string) (string, error) { return "", nearcache.ErrNotFound }
+	client, cache, err := open(ctx, server, 256<<20, nearcache.Config[string]{Codec: nearcache.String(), Load: load})
 	if err != nil {
 		return err
 	}
@@ -57,26 +58,38 @@ func serveReads(ctx context.Context) error {
 		return taken
 	}
 	batch := append([]string(nil), ids[:100]...)
+	tagged, err := warmTagged(ctx, client, ids[:hot])
+	if err != nil {
+		return err
+	}
 
 	return serveRounds(func(suite string) (nanoseconds float64, err error) {
-		reads, began := 0, time.Now()
+		calls, began := 0, time.Now()
 		switch suite {
 		case "hit":
-			for ; reads < 30_000 && err == nil; reads++ {
-				_, err = cache.Get(ctx, ids[reads%hot])
+			for ; calls < 30_000 && err == nil; calls++ {
+				_, err = cache.Get(ctx, ids[calls%hot])
+			}
+		case "tagged hit":
+			for ; calls < 15_000 && err == nil; calls++ {
+				_, err = tagged.Get(ctx, ids[calls%hot])
 			}
 		case "getmany":
-			for ; reads < 30 && err == nil; reads++ {
+			for ; calls < 30 && err == nil; calls++ {
 				copy(batch[90:], takeUnread(10))
 				_, err = cache.GetMany(ctx, batch)
 			}
 		case "miss":
-			for ; reads < 100 && err == nil; reads++ {
+			for ; calls < 100 && err == nil; calls++ {
 				_, err = cache.Get(ctx, takeUnread(1)[0])
+			}
+		case "delete":
+			for ; calls < 100 && err == nil; calls++ {
+				err = cache.Delete(ctx, takeUnread(1)[0])
 			}
 		default:
 			return 0, fmt.Errorf("there is no suite %q", suite)
 		}
-		return float64(time.Since(began)) / float64(reads), err
+		return float64(time.Since(began)) / float64(calls), err
 	})
 }
