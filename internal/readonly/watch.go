@@ -16,11 +16,11 @@ import (
 type Watch[K comparable] struct {
 	report func()
 	shared sync.Map // the set of version[K] that Share has recorded
-	loaded sync.Map // for each K, the loaded that Stored has recorded
+	latest sync.Map // for each K, the result that Stored or Fetched has recorded
 }
 
-// A loaded is a value that the readers of a load have got, and the bytes that Redis holds for it.
-type loaded struct {
+// A result is a value that the readers of a load or a fetch have got, and the bytes that Redis holds for it.
+type result struct {
 	value erased.Value
 	data  string
 }
@@ -61,18 +61,21 @@ func (w *Watch[K]) Check(key K, value erased.Value) {
 // L1 never holds that value, because the next read decodes its own copy. So only Fetched can find a modification.
 func (w *Watch[K]) Stored(key K, value erased.Value, data []byte) {
 	if w != nil {
-		w.loaded.Store(key, loaded{value, string(data)})
+		w.latest.Store(key, result{value, string(data)})
 	}
 }
 
-// Fetched is Check for the value that Stored has recorded, if Redis still holds the same data. After a write, the new
-// item hides a modification of the old one, as it does in L1.
-func (w *Watch[K]) Fetched(key K, data []byte) {
+// Fetched is Stored for a value that was decoded from data, because L1 may not keep that value either.
+//
+// It also checks the previous result, if Redis still holds the same data. After a write, the new item hides a
+// modification of the old one, as it does in L1.
+func (w *Watch[K]) Fetched(key K, value erased.Value, data []byte) {
 	if w == nil {
 		return
 	}
-	if last, ok := w.loaded.LoadAndDelete(key); ok && last.(loaded).data == string(data) {
-		w.Check(key, last.(loaded).value)
+	previous, ok := w.latest.Swap(key, result{value, string(data)})
+	if ok && previous.(result).data == string(data) {
+		w.Check(key, previous.(result).value)
 	}
 }
 

@@ -322,7 +322,7 @@ func (r *read) examineFetched(f *flight, o *outcome) {
 	if o.err == nil && r.plan.fillsL1 {
 		r.examine(f, o.value)
 		if r.plan.foreground {
-			r.watch.Fetched(f.Key, f.Data.reply.Data)
+			r.watch.Fetched(f.Key, o.value, f.Data.reply.Data)
 		}
 	}
 }

@@ -241,6 +241,40 @@ func TestModifiedValueOfALoadFailsTheUsersTest(t *testing.T) {
 	}
 }
 
+// L1 may lack a value that a reader has fetched, for example if the invalidation of an earlier Set arrives late.
+func TestModifiedValueOfAFetchFailsTheUsersTest(t *testing.T) {
+	for name, test := range map[string]struct {
+		clone              func([]string) []string
+		unchanged, written bool
+		failures           int
+	}{
+		"modified":  {failures: 1},
+		"unchanged": {unchanged: true},
+		"Clone":     {clone: slices.Clone[[]string]},
+		"written":   {written: true},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			users := &recordingTest{TB: t}
+			client := nearcachetest.NewRedis(t).NewClient(users, nearcache.Options{Prefixes: []string{Prefix}})
+			cache := NewCache(t, client, nearcache.Config[[]string]{Clone: test.clone})
+			Check(t, cache.Set(t.Context(), "ada", []string{"writer", "admin"}))
+			roles, err := cache.Get(t.Context(), "ada")
+			Check(t, err)
+			if !test.unchanged {
+				slices.Sort(roles)
+			}
+			if test.written {
+				Check(t, cache.Set(t.Context(), "ada", roles))
+			}
+			Check(t, cache.Touch(t.Context(), "ada")) // evicts the value from L1
+			Check(t, errorOf(cache.Get(t.Context(), "ada")))
+			if len(users.failures) != test.failures {
+				t.Errorf("failures: %q", users.failures)
+			}
+		})
+	}
+}
+
 func TestPagesThatShareAnInputAreKept(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		options := OptionsFor(StartMemory(t))
