@@ -179,6 +179,41 @@ func TestGormWrites(t *testing.T) {
 		},
 		want: []string{"new", "old", absent},
 	}, {
+		name: "a statement with the context of an ended write",
+		run: func(ctx context.Context) error {
+			var later *gorm.DB
+			err := inWrite(ctx, func(session *gorm.DB) error {
+				later = session
+				return nil
+			})
+			return errors.Join(err, later.Save(&User{"1", "new"}).Error)
+		},
+		fails: "inside write",
+		want:  unchanged,
+	}, {
+		name: "a failure after a statement without a transaction",
+		run: statement(func(session *gorm.DB) *gorm.DB {
+			fail := func(tx *gorm.DB) { _ = tx.AddError(refusal) }
+			_ = session.AddError(orm.Callback().Update().Replace("gorm:after_update", fail))
+			return session.Session(&gorm.Session{SkipDefaultTransaction: true}).Save(&User{"1", "new"})
+		}),
+		fails: refusal.Error(),
+		want:  []string{"new", "old", absent},
+	}, {
+		name: "an insert outside write that changes nothing, as for an existing association",
+		run: func(ctx context.Context) error {
+			return orm.WithContext(ctx).Clauses(clause.OnConflict{DoNothing: true}).Create(&User{"1", "new"}).Error
+		},
+		want: unchanged,
+	}, {
+		name: "a global update that returns into one struct",
+		run: statement(func(session *gorm.DB) *gorm.DB {
+			global := session.Session(&gorm.Session{AllowGlobalUpdate: true})
+			return global.Model(&User{}).Clauses(clause.Returning{}).Update("name", "new")
+		}),
+		fails: "clause.Returning",
+		want:  unchanged,
+	}, {
 		name: "a slice without Returning",
 		run: statement(func(session *gorm.DB) *gorm.DB {
 			return session.Model(&[]User{}).Where("name = 'old'").Update("name", "new")
@@ -227,6 +262,7 @@ func TestGormWrites(t *testing.T) {
 	}} {
 		t.Run(test.name, func(t *testing.T) {
 			s := start(t, server, 0)
+			s.wantNames(unchanged...) // caches the old rows, also for a statement without a commit
 			if err := test.run(t.Context()); test.fails == "" {
 				harness.Check(t, err)
 			} else {

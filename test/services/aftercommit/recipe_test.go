@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"errors"
 	"sync"
+	"sync/atomic"
 
 	"gorm.io/gorm"
 
@@ -23,10 +24,16 @@ var (
 
 type changesKey struct{}
 
+type changes struct {
+	sync.Map
+	ended atomic.Bool
+}
+
 // write calls run, which must end its transactions, and then invalidates the changed keys.
 func write(ctx context.Context, run func(context.Context) error) (err error) {
-	var recorded sync.Map
+	var recorded changes
 	defer func() { // also after an error or a panic: the commit may have succeeded
+		recorded.ended.Store(true)
 		var keys []string
 		for key := range recorded.Range {
 			keys = append(keys, key.(string))
@@ -41,8 +48,8 @@ func write(ctx context.Context, run func(context.Context) error) (err error) {
 
 // changed records Redis keys.
 func changed(ctx context.Context, keys ...string) error {
-	recorded, ok := ctx.Value(changesKey{}).(*sync.Map)
-	if !ok {
+	recorded, ok := ctx.Value(changesKey{}).(*changes)
+	if !ok || recorded.ended.Load() {
 		return errors.New("change cached rows inside write, with its context")
 	}
 	for _, key := range keys {
@@ -78,14 +85,15 @@ func register(orm *gorm.DB) error {
 }
 
 func recordUsers(tx *gorm.DB) {
-	if tx.Error != nil || tx.Statement.Table != "users" {
+	unchanged := tx.RowsAffected == 0 && tx.Error == nil
+	if unchanged || tx.Statement.Table != "users" || !tx.Statement.ReflectValue.IsValid() {
 		return
 	}
 	var users []User
 	switch model := tx.Statement.ReflectValue.Interface().(type) {
 	case User:
 		clauses := tx.Statement.Clauses
-		if clauses["WHERE"].Name == "" || clauses["RETURNING"].Name == "" { // otherwise GORM counts one row only
+		if clauses["INSERT"].Name != "" || clauses["RETURNING"].Name == "" { // otherwise GORM counts one row only
 			users = []User{model}
 		}
 	case []User:
