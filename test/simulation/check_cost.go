@@ -104,10 +104,27 @@ func checkConvoy(h *history, r *read) string {
 			limit++
 		}
 	}
+	if h.mayLoseLeader(r) {
+		limit++
+	}
 	if n := h.awaited(r); n > limit {
 		return fmt.Sprintf("it waited for %d loads, one after another", n)
 	}
 	return ""
+}
+
+// mayLoseLeader reports whether a read may have joined the flight of a request-scoped call that left before it could
+// load the item. The read then starts over, as it does when that call leaves during its load.
+func (h *history) mayLoseLeader(r *read) bool {
+	return h.config.RequestScoped && slices.ContainsFunc(h.calls, func(c *call) bool {
+		leftMeanwhile := h.ranOutOfTime(c) && r.began.before(c.ended) && c.ended.before(r.ended)
+		if c.node != r.node || !leftMeanwhile {
+			return false
+		}
+		asked := slices.ContainsFunc(c.reads, func(other *read) bool { return other.item == r.item })
+		loaded := slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool { return l.caller == c })
+		return asked && !loaded
+	})
 }
 
 // ranOutOfTime reports whether a call returned because of its context. FailSafe answers shortly before the deadline.

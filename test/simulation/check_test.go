@@ -58,12 +58,25 @@ func returnFirst(n int) func(*history, []*read) {
 
 // repeatLoad makes the first read wait for five copies of its load, one after another.
 func repeatLoad(h *history, reads []*read) {
-	t, l := h.items[item{}], *h.loads[0]
-	for range 5 {
-		l.began.at, l.ended.at = l.ended.at, l.ended.at+l.took()
-		h.loads, t.loads = append(h.loads, new(l)), append(t.loads, new(l))
+	awaitLoads(6)(h, reads)
+}
+
+// awaitLoads makes the first read wait for n loads, one after another.
+func awaitLoads(n int) func(*history, []*read) {
+	return func(h *history, reads []*read) {
+		t, l := h.items[item{}], *h.loads[0]
+		for range n - 1 {
+			l.began.at, l.ended.at = l.ended.at, l.ended.at+l.took()
+			h.loads, t.loads = append(h.loads, new(l)), append(t.loads, new(l))
+		}
+		reads[0].ended.at = l.ended.at
 	}
-	reads[0].ended.at = l.ended.at
+}
+
+// besideDeparture has node 0 load a:0, while a second request-scoped read begins and is cancelled.
+func besideDeparture(second step) scenario {
+	second.after, second.do, second.deadline, second.cancel = 10*ms, getItem, 10*ms, true
+	return scenario{[]string{"RequestScoped"}, []step{{do: getItem}, second}}
 }
 
 func slowRead(n int) func(*history, []*read) {
@@ -697,6 +710,15 @@ var nearMisses = []struct {
 	{"after a full tracking table", "derived values settle", derivedReader, mutant{afterFullTable, computeAgain}},
 	{"after a full tracking table", "FailSafe answers", cacheReader, mutant{
 		scenario{[]string{"RequireKeyTracking", "FailSafe"}, afterFullTable.steps}, failRead(1),
+	}},
+	{"RequestScoped, and a reader of another key leaves", "a read waits for few loads", cacheReader, mutant{
+		besideDeparture(step{key: 2}), awaitLoads(maxLoadsAwaited + 1),
+	}},
+	{"RequestScoped, and a reader on another node leaves", "a read waits for few loads", cacheReader, mutant{
+		besideDeparture(step{node: 1}), awaitLoads(maxLoadsAwaited + 1),
+	}},
+	{"RequestScoped, and two further loads after a reader has left", "a read waits for few loads", cacheReader, mutant{
+		besideDeparture(step{}), awaitLoads(maxLoadsAwaited + 2),
 	}},
 	{"RequestScoped, after failed loads whose caller stays", "a read waits for few loads", cacheReader, mutant{
 		repeated(60*ms, "RequestScoped"),

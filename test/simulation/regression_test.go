@@ -33,6 +33,20 @@ var queuedBehindAnOrphan = scenario{options: []string{"NegativeTTL", "MaxConcurr
 
 // regressions are scenarios that must pass without any expected failure: those of faults that have been fixed, and legal runs that a check once refused.
 var regressions = map[string]scenario{
+	"a read starts over after a scoped read was cancelled at a lease": {
+		options: []string{"3 nodes", "RequestScoped"},
+		steps: []step{
+			{do: getItem, node: everyNode, key: 1, deadline: 20 * ms, cancel: true},
+			{do: getItem, node: everyNode, key: 1},
+		},
+	},
+	"a read starts over after a scoped batch was cancelled in the load of another key": {
+		options: []string{"LoadMany", "3 nodes", "uneven source", "RequestScoped"},
+		steps: []step{
+			{do: getMany, node: everyNode, keys: 12, deadline: 100 * ms, cancel: true},
+			{do: getItem, node: everyNode, key: 1},
+		},
+	},
 	"the second input of a diamond is stale":                      staleSideOfADiamond,
 	"a transaction meets the queued key of a batch that has left": queuedBehindAnOrphan,
 	"a failover loses the end of an overfilled mirror": {options: []string{"mirror", "failover"}, steps: []step{
