@@ -88,7 +88,9 @@ func checkLocalTTL(h *history, r *read) string {
 func (h *history) outage(r *read, since time.Duration, kinds ...action) *event {
 	for _, e := range h.events {
 		during := slices.Contains(kinds, e.do) && e.node == r.node && e.began.at+h.margin() < since && r.ended.at < e.ended.at
-		if during && h.confirms() && !slices.ContainsFunc(h.events, func(other *event) bool {
+		// A failover cuts only the connections to Redis, and with RequireBus those carry no invalidations.
+		sparesBus := h.requiresBus() && e.do == cut && h.lostWithin(e.began.at, e.began.at)
+		if during && !sparesBus && h.confirms() && !slices.ContainsFunc(h.events, func(other *event) bool {
 			return other != e && other.node == r.node && slices.Contains(with(dataStalls, freezeLink, cut, cutLink, untrack), other.do) &&
 				other.overlaps(e.began.at-h.aftermath(), r.ended.at)
 		}) {

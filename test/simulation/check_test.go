@@ -61,6 +61,13 @@ func repeatLoad(h *history, reads []*read) {
 	awaitLoads(6)(h, reads)
 }
 
+// readDuring has node 0 read a:0 soon after a fault has begun.
+func readDuring(fault step, options ...string) scenario {
+	return scenario{options, []step{fault, {after: 60 * ms, do: get}}}
+}
+
+func demandFailedReads(h *history, _ []*read) { h.options.OnDisconnect = nearcache.FailReads }
+
 // awaitLoads makes the first read wait for n loads, one after another.
 func awaitLoads(n int) func(*history, []*read) {
 	return func(h *history, reads []*read) {
@@ -163,8 +170,7 @@ var mutants = map[string]mutant{
 	},
 	"LocalTTL limits L1": {repeated(450 * ms), func(h *history, _ []*read) { h.config.LocalTTL = 300 * ms }},
 	"FailReads fails reads": {
-		scenario{steps: []step{{do: cutLink, lasts: 300 * ms}, {after: 60 * ms, do: get}}},
-		func(h *history, _ []*read) { h.options.OnDisconnect = nearcache.FailReads },
+		readDuring(step{do: cutLink, lasts: 300 * ms}), demandFailedReads,
 	},
 	"nothing is served past the bound": {
 		scenario{options: []string{"MaxStaleness 10s", "TTL 1m"}, steps: []step{
@@ -258,6 +264,12 @@ var nearMisses = []struct {
 	by              reader
 	mutant
 }{
+	{"RequireBus, and a cut that includes the bus", "FailReads fails reads", cacheReader, mutant{
+		readDuring(step{do: cut, lasts: 300 * ms}, "RequireBus", "failover"), demandFailedReads,
+	}},
+	{"a failover with tracking", "FailReads fails reads", cacheReader, mutant{
+		readDuring(step{do: promoteReplica, down: 300 * ms}, "failover"), demandFailedReads,
+	}},
 	{"a lost deletion after its repeat", "bounded staleness", cacheReader, mutant{
 		losing(promoteReplica, step{do: invalidate}, 0), returnFirst(2),
 	}},

@@ -33,6 +33,8 @@ var queuedBehindAnOrphan = scenario{options: []string{"NegativeTTL", "MaxConcurr
 
 // regressions are scenarios that must pass without any expected failure: those of faults that have been fixed, and legal runs that a check once refused.
 var regressions = map[string]scenario{
+	"a failover of Redis does not disconnect the bus": readDuring(
+		step{do: promoteReplica, down: 300 * ms}, "RequireBus", "FailReads", "failover"),
 	"a read starts over after a scoped read was cancelled at a lease": {
 		options: []string{"3 nodes", "RequestScoped"},
 		steps: []step{
