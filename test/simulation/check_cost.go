@@ -33,7 +33,7 @@ func (h *history) awaited(r *read) (n int) {
 			(l.caller.inner && !r.inner || h.tagged && l.caller.began.at <= r.began.at+h.margin() && l != h.loadOf(r))
 		return l.shared() && !ahead && l.took() > 0 && visible && l.began.before(r.ended)
 	})
-	waits := append(h.orphanedLeases(r), lists.Map(loads, func(l *load) span { return l.span })...)
+	waits := slices.Concat(h.orphanedLeases(r), h.restoredLeases(r), lists.Map(loads, func(l *load) span { return l.span }))
 	slices.SortFunc(waits, func(a, b span) int { return a.began.order - b.began.order })
 	explained := r.began.at
 	for _, l := range waits {

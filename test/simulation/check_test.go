@@ -270,6 +270,13 @@ var nearMisses = []struct {
 	{"a failover with tracking", "FailReads fails reads", cacheReader, mutant{
 		readDuring(step{do: promoteReplica, down: 300 * ms}, "failover"), demandFailedReads,
 	}},
+	{"a failover that restores no lease", "a read waits for few loads", cacheReader, mutant{
+		scenario{[]string{"failover"}, []step{
+			{do: promoteReplica, lasts: 50 * ms},
+			{after: 300 * ms, do: getItem},
+		}},
+		awaitLoads(maxLoadsAwaited + 2), // the failover evicts, which allows one more
+	}},
 	{"a lost deletion after its repeat", "bounded staleness", cacheReader, mutant{
 		losing(promoteReplica, step{do: invalidate}, 0), returnFirst(2),
 	}},

@@ -33,6 +33,12 @@ var queuedBehindAnOrphan = scenario{options: []string{"NegativeTTL", "MaxConcurr
 
 // regressions are scenarios that must pass without any expected failure: those of faults that have been fixed, and legal runs that a check once refused.
 var regressions = map[string]scenario{
+	"a failover restores a released lease": {options: []string{"failover"}, steps: []step{
+		{do: getItem, node: 1, key: absentKey},
+		{after: 20 * ms, do: promoteReplica, lasts: 300 * ms},
+		{after: 450 * ms, do: getMany, keys: 3, deadline: 100 * ms, repeat: 6, every: 60 * ms},
+		{do: getItem, key: absentKey},
+	}},
 	"a failover of Redis does not disconnect the bus": readDuring(
 		step{do: promoteReplica, down: 300 * ms}, "RequireBus", "FailReads", "failover"),
 	"a read starts over after a scoped read was cancelled at a lease": {
