@@ -304,6 +304,8 @@ func (h *history) afterTouches(r *read, stored, end time.Duration) time.Duration
 		switch {
 		case c.err != nil: // it may have gone on without its caller
 			end = max(end, touchedEnd+h.options.RemoteTimeout)
+		case h.mayLose(c): // the former TTL may have come back
+			end = max(end, touchedEnd)
 		case len(touches) == 1 && c.cache == r.cache && c.began.at > stored+h.leaseTTL() && !h.mayBeStale(r):
 			end = max(touchedEnd, c.ended.at+h.options.MaxStaleness)
 		default:

@@ -277,6 +277,15 @@ var nearMisses = []struct {
 		}},
 		awaitLoads(maxLoadsAwaited + 2), // the failover evicts, which allows one more
 	}},
+	{"a Touch that a failover keeps", "values expire", cacheReader, mutant{
+		scenario{[]string{"TTL 1m", "failover"}, []step{
+			{do: get},
+			{after: 2000 * ms, do: touch, ttl: shortTTL},
+			{after: 20 * ms, do: promoteReplica, lasts: 300 * ms},
+			{after: 2000 * ms, do: get},
+		}},
+		returnFirst(1),
+	}},
 	{"a lost deletion after its repeat", "bounded staleness", cacheReader, mutant{
 		losing(promoteReplica, step{do: invalidate}, 0), returnFirst(2),
 	}},

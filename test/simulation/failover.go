@@ -103,6 +103,11 @@ func (h *history) lostWithin(from, to time.Duration) bool {
 	return slices.ContainsFunc(h.losses, func(l *loss) bool { return from <= l.ended.at && l.ended.at <= to })
 }
 
+// mayLose reports whether Redis may have lost what a call has written.
+func (h *history) mayLose(c *call) bool {
+	return slices.ContainsFunc(h.losses, func(l *loss) bool { return c.began.before(l.ended) && l.began.before(c.ended) })
+}
+
 // restoredLeases returns the leases on a read's item that have come back, because Redis has lost their release. A read
 // waits for such a lease as for that of a crashed node, whatever other reads load.
 func (h *history) restoredLeases(r *read) (leases []span) {

@@ -33,6 +33,12 @@ var queuedBehindAnOrphan = scenario{options: []string{"NegativeTTL", "MaxConcurr
 
 // regressions are scenarios that must pass without any expected failure: those of faults that have been fixed, and legal runs that a check once refused.
 var regressions = map[string]scenario{
+	"a failover loses a Touch": {options: []string{"TTL 1m", "failover"}, steps: []step{
+		{do: get},
+		{after: 2000 * ms, do: promoteReplica, lasts: 300 * ms},
+		{after: ms, do: touch, ttl: shortTTL},
+		{after: 2000 * ms, do: get},
+	}},
 	"a failover restores a released lease": {options: []string{"failover"}, steps: []step{
 		{do: getItem, node: 1, key: absentKey},
 		{after: 20 * ms, do: promoteReplica, lasts: 300 * ms},
