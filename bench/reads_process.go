@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"os"
 	"time"
 
@@ -40,7 +41,10 @@ func serveReads(ctx context.Context) error {
 	}
 	// No read calls this loader, but with it the node remembers each deletion for a failover.
 	load := func(context.Context, string) (string, error) { return "", nearcache.ErrNotFound }
-	client, cache, err := open(ctx, server, 256<<20, nearcache.Config[string]{Codec: nearcache.String(), Load: load})
+	// The tagged cache lies under this cache's prefix, which causes a warning.
+	onlyErrors := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
+	options := nearcache.Options{MaxBytes: 256 << 20, Logger: onlyErrors}
+	client, cache, err := openWith(ctx, server, options, nearcache.Config[string]{Codec: nearcache.String(), Load: load})
 	if err != nil {
 		return err
 	}
