@@ -60,6 +60,7 @@ func TestQueueAtItsLimit(t *testing.T) {
 		if queue := client.Health().Undelivered; queue.Delivered != limit || queue.Lost != 1 {
 			t.Errorf("the queue has %+v", queue)
 		}
+		time.Sleep(12 * time.Second) // the node remembers delivered deletions for 10 s, in case of a failover
 		if left := liveHeap() - empty; left > 4<<20 {
 			t.Errorf("the empty queue still takes %d bytes", left)
 		}
