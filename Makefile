@@ -104,9 +104,10 @@ drills:
 
 ## compare this tree with releases, on generated services with slow, limited and batched databases
 ## SEEDS (default 500), SEED (the first seed; without SEEDS, the only one),
-## AGAINST (commits, cache-aside and per-request, with commas), SUBJECT (a commit in place of the tree)
+## AGAINST (commits, cache-aside and per-request, with commas), SUBJECT (a commit in place of the tree),
+## DEFAULTS=1 (the default limits of loads in place of the advised ones)
 loads:
-	@releases=$$(scripts/releases) && GOFLAGS="$$(scripts/goflags)" GOGC=400 go run ./test/loads \
+	@releases=$$(scripts/releases) && GOFLAGS="$$(scripts/goflags)" GOGC=400 go run ./test/loads $(if $(filter 1,$(DEFAULTS)),-defaults) \
 		-seed $(or $(SEED),1) -seeds $(or $(SEEDS),$(if $(SEED),1,500)) -subject '$(or $(SUBJECT),tree)' \
 		-against "$(or $(AGAINST),$$(echo "$$releases" | tail -n 2 | tr '\n' ,)cache-aside,per-request)"
 

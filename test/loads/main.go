@@ -14,6 +14,7 @@ func main() {
 	count := flag.Uint64("seeds", 500, "the number of seeds; a single seed is shown in detail")
 	subject := flag.String("subject", workingTree, "the side to judge: "+workingTree+" or a commit")
 	against := flag.String("against", "", "the other sides, with commas: commits, "+cacheAside+" and "+perRequest)
+	defaults := flag.Bool("defaults", false, "leave MaxOrphanedLoads and MaxConcurrentLoads at their defaults")
 	flag.Parse()
 
 	var seeds []uint64
@@ -21,13 +22,13 @@ func main() {
 		seeds = append(seeds, *first+i)
 	}
 	others := strings.FieldsFunc(*against, func(r rune) bool { return r == ',' })
-	if err := compare(*subject, others, seeds); err != nil {
+	if err := compare(*subject, others, seeds, *defaults); err != nil {
 		fmt.Fprintln(os.Stderr, "loads:", err)
 		os.Exit(1)
 	}
 }
 
-func compare(subject string, others []string, seeds []uint64) error {
+func compare(subject string, others []string, seeds []uint64, defaults bool) error {
 	if len(seeds) == 0 {
 		return errors.New("-seeds must be at least 1")
 	}
@@ -43,14 +44,14 @@ func compare(subject string, others []string, seeds []uint64) error {
 	detailed := len(seeds) == 1
 	var sides []side
 	for i, name := range append([]string{subject}, others...) {
-		s, err := w.run(name, seeds, runOptions{fresh: i == 0 || detailed, trace: detailed})
+		s, err := w.run(name, seeds, runOptions{fresh: i == 0 || detailed, trace: detailed, defaults: defaults})
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 		sides = append(sides, s)
 	}
 
-	c := comparison{subject: sides[0], others: sides[1:]}
+	c := comparison{subject: sides[0], others: sides[1:], defaults: defaults}
 	if detailed {
 		fmt.Print(c.details())
 	} else {

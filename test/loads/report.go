@@ -94,8 +94,13 @@ func (c comparison) details() string {
 
 func (c comparison) describeSeed(p *page, index int) {
 	seed := c.subject.results[index].Seed
-	p.line("\nmake loads SEED=%d", seed)
-	for line := range strings.SplitSeq(service.Generate(seed).String(), "\n") {
+	generated, command := service.Generate(seed), "make loads"
+	if c.defaults {
+		generated = generated.WithDefaultLimits()
+		command += " DEFAULTS=1"
+	}
+	p.line("\n%s SEED=%d", command, seed)
+	for line := range strings.SplitSeq(generated.String(), "\n") {
 		p.line("  %s", line)
 	}
 	p.line("    side\t%s", tallyHeader)

@@ -22,8 +22,9 @@ type side struct {
 }
 
 type runOptions struct {
-	fresh bool // neither use nor keep results of other runs
-	trace bool
+	fresh    bool // neither use nor keep results of other runs
+	trace    bool
+	defaults bool // see service.Service.WithDefaultLimits
 }
 
 // seedsPerProcess bounds the work that an interrupted run loses, and lets one timeout fit every number of seeds.
@@ -37,6 +38,9 @@ func (w *workshop) run(name string, seeds []uint64, options runOptions) (side, e
 		return s, err
 	}
 	folder := filepath.Join(w.kept, id)
+	if options.defaults {
+		folder += "-defaults"
+	}
 	if options.fresh || id == workingTree {
 		folder, err = os.MkdirTemp(w.scratch, "results")
 	} else {
@@ -46,7 +50,7 @@ func (w *workshop) run(name string, seeds []uint64, options runOptions) (side, e
 		return s, err
 	}
 
-	flags := []string{"-results", folder, "-side", id}
+	flags := []string{"-results", folder, "-side", id, "-defaults=" + strconv.FormatBool(options.defaults)}
 	if options.trace {
 		s.trace = filepath.Join(w.root, "bin", "loads", fmt.Sprintf("%.11s.trace", id))
 		flags = append(flags, "-trace", s.trace)

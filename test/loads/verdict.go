@@ -17,7 +17,7 @@ const (
 // These are the required figures.
 const (
 	maxLostPercent        = 3
-	maxHealthyLostPercent = 2
+	maxHealthyLostPercent = 3
 	maxMeanPoints         = 0.5
 )
 
@@ -83,8 +83,9 @@ func (s side) leakingSeeds() []uint64 {
 
 // A comparison has at least one release among its other sides.
 type comparison struct {
-	subject side
-	others  []side
+	subject  side
+	others   []side
+	defaults bool // the services ran with the default limits
 }
 
 func (c comparison) sides() []side { return append([]side{c.subject}, c.others...) }

@@ -53,7 +53,7 @@ func failsHealthyReads(name string, failed ...int) side {
 }
 
 func TestFigures(t *testing.T) {
-	plain := failsHealthyReads(perRequest, 1, 1, 1)
+	plain := failsHealthyReads(perRequest, 1, 1, 1, 1)
 	leaking := sideWith("leaking")
 	leaking.results[7].Leaks = []string{"probe"}
 	good, bad := sideWith("good"), sideWith("bad", 900, 900, 900, 900)
@@ -67,13 +67,13 @@ func TestFigures(t *testing.T) {
 		{"mean at its limit", []side{sideWith("tree", 500), good}, ""},
 		{"the best release", []side{sideWith("tree", 501), bad, good}, "mean share of failed reads above good"},
 		{"cache-aside is only reported", []side{bad, bad, sideWith(cacheAside)}, ""},
-		{"2 % of the healthy parts", []side{failsHealthyReads("tree", 4, 4, 3), good, plain}, ""},
-		{"3 % of the healthy parts", []side{failsHealthyReads("tree", 4, 4, 4), good, plain}, "healthy parts lost"},
+		{"3 % of the healthy parts", []side{failsHealthyReads("tree", 4, 4, 4, 3), good, plain}, ""},
+		{"4 % of the healthy parts", []side{failsHealthyReads("tree", 4, 4, 4, 4), good, plain}, "healthy parts lost"},
 		{"the subject leaks", []side{leaking, good}, "goroutines after Close"},
 		{"a release leaks", []side{good, leaking}, ""},
 	} {
 		var missed []string
-		for _, f := range (comparison{test.sides[0], test.sides[1:]}).figures() {
+		for _, f := range (comparison{subject: test.sides[0], others: test.sides[1:]}).figures() {
 			if f.missed() {
 				missed = append(missed, f.name)
 			}

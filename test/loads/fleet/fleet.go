@@ -21,7 +21,7 @@ import (
 	"github.com/go-nearcache/nearcache/test/loads/service"
 )
 
-// A Cache is one node's view of the items. The value of an item is its key.
+// A Cache is one node's view of the items. The value of an item is its key. An absent item is "", and no error.
 type Cache interface {
 	Get(ctx context.Context, key string) (string, error)
 	GetMany(ctx context.Context, keys []string) (map[string]string, error)
@@ -198,8 +198,9 @@ func (f *fleet) call(ctx context.Context, cache Cache, r service.Request) error 
 	if err != nil {
 		return err
 	}
+	want := f.source.rows(r.Keys)
 	for _, key := range keys {
-		if got[key] != key {
+		if got[key] != want[key] {
 			err = fmt.Errorf("%s returned %q for the key %q", r.Kind, got[key], key)
 			f.t.Error(err)
 			return err

@@ -33,6 +33,9 @@ func TestSourceAndEvents(t *testing.T) {
 	limited := func(limit service.Limit) func(*service.Service) {
 		return func(s *service.Service) { s.Source.Limit, s.Source.Capacity, s.Source.Window = limit, 1, 120*ms }
 	}
+	cores := func(n int) func(*service.Service) {
+		return func(s *service.Service) { s.Source.Limit, s.Source.Capacity = service.Cores, n }
+	}
 	event := func(e service.Event) func(*service.Service) { return func(s *service.Service) { s.Event = e } }
 	for _, test := range []struct {
 		name         string
@@ -43,6 +46,9 @@ func TestSourceAndEvents(t *testing.T) {
 		{"healthy", func(*service.Service) {}, 0, 3, 100 * ms},
 		{"stored", func(s *service.Service) { s.StoredPercent = 100 }, 0, 0, 0},
 		{"pool", limited(service.Pool), 1, 3, 250 * ms},
+		{"enough cores", cores(4), 0, 3, 100 * ms},
+		{"shared cores", cores(2), 0, 3, 140 * ms},
+		{"too few cores", cores(1), 3, 3, 250 * ms},
 		{"rate that waits", limited(service.RateWaits), 1, 3, 250 * ms},
 		{"rate that refuses", limited(service.RateRefuses), 2, 3, 100 * ms},
 		{"once per key", func(s *service.Service) {
@@ -90,6 +96,18 @@ func TestPerRequestQueriesEndWithTheirReads(t *testing.T) {
 	s.Source.Load = time.Second
 	if got := run(t, s, fleet.PerRequest).Tally(0, fleet.Forever); got.Cancelled != 3 {
 		t.Errorf("got %+v, want three cancelled queries", got)
+	}
+}
+
+func TestNotFoundIsNoFailure(t *testing.T) {
+	s := threeReads()
+	s.Source.AbsentPercent, s.Source.FastLoad = 100, ms
+	s.Requests[1].Kind = service.GetMany
+	s.Requests[2].Keys, s.Requests[2].At = []int{0}, time.Second // loads again, because nothing was stored
+	for _, side := range []fleet.Side{fleet.CacheAside, fleet.PerRequest, fleet.Library(nearcache.Options{})} {
+		if got := run(t, s, side).Tally(0, fleet.Forever); got.Failed != 0 || got.Rows != 3 {
+			t.Errorf("got %+v, want no failure and three rows", got)
+		}
 	}
 }
 

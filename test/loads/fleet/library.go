@@ -1,8 +1,11 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"log/slog"
+	"reflect"
 	"strconv"
 	"time"
 
@@ -26,12 +29,20 @@ func Library(options nearcache.Options) Side {
 		}
 		config := nearcache.Config[string]{
 			Name: "items", Prefix: prefix, Codec: nearcache.String(), TTL: s.TTL, LoadTimeout: s.LoadTimeout,
-			RefreshAhead: s.RefreshAhead, MaxConcurrentLoads: s.MaxConcurrentLoads,
+			RefreshAhead: s.RefreshAhead, StaleWhileRevalidate: s.StaleWhileRevalidate, NegativeTTL: s.NegativeTTL,
+			MaxConcurrentLoads: cmp.Or(s.Advised.MaxConcurrentLoads, s.MaxConcurrentLoads),
 			Load: func(ctx context.Context, key string) (string, error) {
 				values, err := load(ctx, []string{key})
+				if err == nil && len(values) == 0 {
+					return "", nearcache.ErrNotFound
+				}
 				return values[key], err
 			},
 			LoadMany: load,
+		}
+		// This file must also compile in the releases that lack the field.
+		if field := reflect.ValueOf(&config).Elem().FieldByName("MaxOrphanedLoads"); field.IsValid() {
+			field.SetInt(int64(s.Advised.MaxOrphanedLoads))
 		}
 		l := library{service: s, client: client}
 		l.first, err = nearcache.New(client, config)
@@ -57,7 +68,11 @@ func (l library) cacheOf(name string) *nearcache.Cache[string] {
 }
 
 func (l library) Get(ctx context.Context, key string) (string, error) {
-	return l.cacheOf(key).Get(ctx, key)
+	value, err := l.cacheOf(key).Get(ctx, key)
+	if errors.Is(err, nearcache.ErrNotFound) {
+		return "", nil
+	}
+	return value, err
 }
 
 // GetMany needs keys of one cache.

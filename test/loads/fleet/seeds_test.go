@@ -18,6 +18,7 @@ import (
 var (
 	seeds    = flag.String("seeds", "1,2,3", "the seeds to run, with commas")
 	sideName = flag.String("side", "", "cache-aside or per-request; any other name runs the library")
+	defaults = flag.Bool("defaults", false, "leave the limits of loads at their defaults")
 	results  = flag.String("results", "", "the folder that gets a file SEED.json for each seed")
 	trace    = flag.String("trace", "", "the file that gets the calls and queries of the last seed")
 )
@@ -39,6 +40,9 @@ func TestSeeds(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			s := service.Generate(seed)
+			if *defaults {
+				s = s.WithDefaultLimits()
+			}
 			log := run(t, s, side)
 			if *trace != "" {
 				write(t, *trace, []byte(log.Trace()))

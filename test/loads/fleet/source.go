@@ -12,9 +12,10 @@ import (
 
 // A source answers the queries of all nodes. A query obeys its context, and then frees its capacity at once.
 type source struct {
-	service service.Service
-	limits  []limit // by node
-	log     *Log
+	service   service.Service
+	limits    []limit    // by node
+	processor *processor // is used only for service.Cores
+	log       *Log
 }
 
 func newSource(s service.Service, log *Log) *source {
@@ -24,7 +25,7 @@ func newSource(s service.Service, log *Log) *source {
 			limits[node] = newLimit(s.Source)
 		}
 	}
-	return &source{service: s, limits: limits, log: log}
+	return &source{service: s, limits: limits, processor: newProcessor(s.Source.Capacity), log: log}
 }
 
 func (s *source) load(ctx context.Context, node int, names []string) (map[string]string, error) {
@@ -58,7 +59,13 @@ func (s *source) load(ctx context.Context, node int, names []string) (map[string
 	if err != nil {
 		return nil, err
 	}
-	return items(names), nil
+	return s.rows(keys), nil
+}
+
+// rows returns the items that exist.
+func (s *source) rows(keys []int) map[string]string {
+	existing := slices.DeleteFunc(slices.Clone(keys), s.service.Source.IsAbsent)
+	return items(names(existing))
 }
 
 func (s *source) query(ctx context.Context, keys []int) error {
@@ -75,6 +82,9 @@ func (s *source) query(ctx context.Context, keys []int) error {
 		if tx, ok := ctx.Value(transactionKey{}).(*transaction); ok {
 			return tx.query(ctx, takes)
 		}
+	}
+	if s.service.Source.Limit == service.Cores {
+		return s.processor.query(ctx, takes)
 	}
 	return sleep(ctx, takes)
 }

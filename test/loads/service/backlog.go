@@ -2,9 +2,6 @@ package service
 
 import "time"
 
-// backlogEvery is the distance between the seeds of backlogged services. Losing them all fails the comparison.
-const backlogEvery = 10
-
 // backlogged returns a service whose source falls behind. Almost every read is a miss, so the pool is busy even while
 // the source is healthy. When the source slows down, queries queue for longer than their readers wait. The spare
 // capacity drains that queue slowly, unless the cache sheds the loads without a reader.

@@ -20,6 +20,9 @@ func (p *phrases) join() string { return strings.Join(*p, "; ") }
 func (s Service) cache() string {
 	var p phrases
 	p.add("%d node(s)", s.Nodes)
+	if s.NewNodeAt > 0 {
+		p.add("the last node replaces node 0 at %v", s.NewNodeAt)
+	}
 	p.add("%d keys, %d %% in Redis at the start", s.Keys, s.StoredPercent)
 	p.add("TTL %v", s.TTL)
 	p.add("LoadTimeout %v", s.LoadTimeout)
@@ -29,8 +32,20 @@ func (s Service) cache() string {
 	if s.RefreshAhead > 0 {
 		p.add("RefreshAhead %v", s.RefreshAhead)
 	}
+	if s.StaleWhileRevalidate > 0 {
+		p.add("StaleWhileRevalidate %v", s.StaleWhileRevalidate)
+	}
+	if s.NegativeTTL > 0 {
+		p.add("NegativeTTL %v", s.NegativeTTL)
+	}
 	if s.MaxConcurrentLoads > 0 {
 		p.add("MaxConcurrentLoads %d", s.MaxConcurrentLoads)
+	}
+	if s.Advised.MaxConcurrentLoads > 0 {
+		p.add("advised MaxConcurrentLoads %d", s.Advised.MaxConcurrentLoads)
+	}
+	if s.Advised.MaxOrphanedLoads > 0 {
+		p.add("advised MaxOrphanedLoads %d", s.Advised.MaxOrphanedLoads)
 	}
 	p.add("round trip %v", s.RoundTrip)
 	if s.Transactions {
@@ -45,6 +60,15 @@ func (s Source) String() string {
 	if s.FastPercent > 0 {
 		p.add("%d %% of the keys take %v", s.FastPercent, s.FastLoad)
 	}
+	if s.HeavyKeys > 0 {
+		p.add("all but %d key(s) take %v", s.HeavyKeys, s.FastLoad)
+	}
+	if s.Tail > 0 {
+		p.add("a heavy tail up to %v", s.Tail)
+	}
+	if s.AbsentPercent > 0 {
+		p.add("%d %% of the keys are not found, in %v", s.AbsentPercent, s.FastLoad)
+	}
 	if s.PerRow > 0 {
 		p.add("each further row adds %v", s.PerRow)
 	}
@@ -53,6 +77,8 @@ func (s Source) String() string {
 		p.add("pool of %d", s.Capacity)
 	case NodePool:
 		p.add("pool of %d on each node", s.Capacity)
+	case Cores:
+		p.add("queries share %d cores", s.Capacity)
 	case RateWaits:
 		p.add("delays queries above %d in %v", s.Capacity, s.Window)
 	case RateRefuses:
@@ -71,6 +97,9 @@ func (t Traffic) String() string {
 	}
 	if t.Bursts > 0 {
 		p.add("%d bursts", t.Bursts)
+	}
+	if t.FanOut {
+		p.add("each on every node")
 	}
 	if t.Skewed {
 		p.add("hot keys")

@@ -6,17 +6,33 @@ import (
 	"time"
 )
 
-// Generate returns the service of a seed.
-//
-// The service is an ordinary one: its TTL and LoadTimeout fit its loads, and its source fits its demand.
+// Generate returns the service of a seed, with the advised limits.
 func Generate(seed uint64) Service {
 	d := dice{rand.New(rand.NewPCG(seed, 0))}
-	if seed%backlogEvery == 0 {
-		return d.backlogged()
+	var s Service
+	// Each family has at least 5 % of the seeds, so losing a whole family fails the comparison.
+	switch seed % 20 {
+	case 0, 10:
+		s = d.backlogged()
+	case 3, 8, 13, 18:
+		s = d.partlySick(LockedTable, HungTenant, SickNode)
+	case 1:
+		s = d.heavyItems()
+	case 6:
+		s = d.heavyTail()
+	case 11:
+		s = d.slowRefreshes()
+	case 16:
+		s = d.newNode()
+	default:
+		s = d.ordinary()
 	}
-	if isPartlySick(seed) {
-		return d.partlySick()
-	}
+	s.Advised = s.advice()
+	return s
+}
+
+// ordinary returns a service whose TTL and LoadTimeout fit its loads, and whose source fits its demand.
+func (d dice) ordinary() Service {
 	s := Service{
 		Nodes:         oneOf(d, 1, 2, 2, 3, 4, 6),
 		RoundTrip:     d.duration(200*time.Microsecond, 2*ms),

@@ -71,6 +71,19 @@ func TestSeedsCoverKnownSituations(t *testing.T) {
 		"a locked table with refreshes": func(s Service) bool { return s.Event.Kind == LockedTable && s.RefreshAhead > 0 },
 		"a hung tenant under a limit":   func(s Service) bool { return s.Event.Kind == HungTenant && s.MaxConcurrentLoads > 0 },
 		"a node without a connection":   func(s Service) bool { return s.Event.Kind == SickNode },
+		"a heavy item for more nodes than cores": func(s Service) bool {
+			return s.Source.Limit == Cores && s.Nodes > s.Source.Capacity && s.missesFail()
+		},
+		"a timely tail beside not-found results": func(s Service) bool {
+			return s.Source.AbsentPercent > 0 && s.Traffic.FanOut && outlastsHalf(s.Source.Tail, s)
+		},
+		"slow refreshes under the default limit of orphans": func(s Service) bool {
+			return s.StaleWhileRevalidate > 0 && s.Source.Load > time.Second && s.Advised.MaxOrphanedLoads == 0
+		},
+		"a node that starts while a table is locked": func(s Service) bool {
+			first := slices.IndexFunc(s.Requests, func(r Request) bool { return r.Node == s.Nodes-1 })
+			return s.NewNodeAt > 0 && s.Event.Covers(LockedTable, s.Requests[first].At)
+		},
 		"a killed node with slow loads": func(s Service) bool {
 			return s.Event.Kind == KilledNode && s.Source.Load > time.Second
 		},
@@ -112,6 +125,27 @@ func TestManySeedsReachABacklog(t *testing.T) {
 	}
 	if reached < testedSeeds/20 {
 		t.Errorf("only %d of %d seeds end their event with a queue that outlasts the deadline", reached, testedSeeds)
+	}
+}
+
+func TestHeavyTail(t *testing.T) {
+	source := Source{Load: 100 * ms, Tail: 3 * time.Second, AbsentPercent: 20, FastLoad: ms}
+	var found []time.Duration
+	for key := range 1000 {
+		takes := source.Duration([]int{key})
+		if !source.IsAbsent(key) {
+			found = append(found, takes)
+		} else if takes != source.FastLoad {
+			t.Fatalf("the absent key %d takes %v", key, takes)
+		}
+	}
+	if len(found) < 750 || len(found) > 850 {
+		t.Fatalf("%d keys exist, want about 800", len(found))
+	}
+	slices.Sort(found)
+	fastest, median, slowest := found[0], found[len(found)/2], found[len(found)-1]
+	if fastest < source.Load || median > 4*source.Load || slowest != source.Tail {
+		t.Errorf("loads take from %v to %v, with a median of %v", fastest, slowest, median)
 	}
 }
 

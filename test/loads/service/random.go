@@ -48,6 +48,7 @@ const (
 	storedTrait = iota + 1
 	speedTrait
 	spreadTrait
+	absentTrait
 )
 
 // trait returns a fixed property of a key, from 0 to 1. The property does not depend on the order of the queries.

@@ -25,6 +25,9 @@ func (d dice) requests(s Service) []Request {
 			add(d.arrival(t), Get, d.neighbours(s, 1), d.readDeadline(t))
 		}
 	}
+	if t.FanOut {
+		all = onEveryNode(all, s.Nodes)
+	}
 	for job := range t.Jobs {
 		period := t.Length / time.Duration(t.Jobs)
 		add(time.Duration(job)*period+d.instant(period/4), GetMany, d.neighbours(s, t.JobSize), t.JobDeadline)
@@ -33,6 +36,17 @@ func (d dice) requests(s Service) []Request {
 		add(d.instant(t.Length), t.WriteKind, []int{d.IntN(s.Keys)}, writeDeadline)
 	}
 	slices.SortStableFunc(all, func(a, b Request) int { return cmp.Compare(a.At, b.At) })
+	return all
+}
+
+func onEveryNode(requests []Request, nodes int) []Request {
+	var all []Request
+	for _, r := range requests {
+		for node := range nodes {
+			r.Node = node
+			all = append(all, r)
+		}
+	}
 	return all
 }
 

@@ -3,22 +3,31 @@
 // The package does not import the library, so a seed means the same service in every release.
 package service
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 // A Service is a fleet of nodes with one source and at most one event. It has one cache, and a second cache for a
 // LockedTable.
 type Service struct {
 	Nodes     int
 	RoundTrip time.Duration // to Redis
+	NewNodeAt time.Duration // the last node is idle until then, and takes over the requests of node 0; 0 is never
 
 	Keys          int
 	SickKeys      int // the last keys, which a LockedTable or a HungTenant has
 	StoredPercent int // of the keys are in Redis at the start
 
-	TTL                time.Duration
-	LoadTimeout        time.Duration
-	RefreshAhead       float64
-	MaxConcurrentLoads int
+	TTL                  time.Duration
+	NegativeTTL          time.Duration
+	StaleWhileRevalidate time.Duration
+	LoadTimeout          time.Duration
+	RefreshAhead         float64
+	MaxConcurrentLoads   int // on every side, including cache-aside
+
+	// Advised applies only to the library, and overrides MaxConcurrentLoads.
+	Advised LoadLimits
 
 	// Transactions puts each read into a transaction, which the loader uses.
 	Transactions bool
@@ -37,8 +46,12 @@ type Source struct {
 	Spread      float64       // the share by which a key's duration may differ from the above
 	PerRow      time.Duration // is added for each further key of a batch
 
+	HeavyKeys     int           // if set, only the first keys are slow
+	AbsentPercent int           // of the keys do not exist, and are fast
+	Tail          time.Duration // if set, the slow keys take from Load to Tail, in a Pareto distribution
+
 	Limit    Limit
-	Capacity int           // connections of a pool, or queries in a Window
+	Capacity int           // connections of a pool, cores, or queries in a Window
 	Window   time.Duration // of a rate limit
 }
 
@@ -53,6 +66,7 @@ const (
 	RateRefuses       // a query above the rate fails
 	OncePerKey        // a query fails while another one has one of its keys, as a token refresh does
 	NodePool          // a query waits for one of its node's connections
+	Cores             // the running queries share the cores, and slow each other down
 )
 
 // Traffic holds the parameters from which the requests were drawn.
@@ -61,6 +75,7 @@ type Traffic struct {
 	Reads    int
 	Deadline time.Duration // 0 is none
 	Skewed   bool          // a few keys get most requests
+	FanOut   bool          // every node makes each of the reads
 	Bursts   int           // the reads arrive in this many bursts; 0 is a steady stream
 
 	PatientPercent  int           // of the reads have PatientDeadline in place of Deadline
@@ -138,12 +153,27 @@ func (s Service) IsStored(key int) bool {
 func (s Source) Duration(keys []int) time.Duration {
 	var slowest time.Duration
 	for _, key := range keys {
-		usual := s.Load
-		if 100*trait(key, speedTrait) < float64(s.FastPercent) {
-			usual = s.FastLoad
-		}
 		deviation := s.Spread * (2*trait(key, spreadTrait) - 1)
-		slowest = max(slowest, scale(usual, 1+deviation))
+		slowest = max(slowest, scale(s.usualDuration(key), 1+deviation))
 	}
 	return slowest + time.Duration(len(keys)-1)*s.PerRow
+}
+
+func (s Source) usualDuration(key int) time.Duration {
+	rank := trait(key, speedTrait)
+	isLight := s.HeavyKeys > 0 && key >= s.HeavyKeys
+	switch {
+	case isLight, s.IsAbsent(key), 100*rank < float64(s.FastPercent):
+		return s.FastLoad
+	case s.Tail > 0:
+		factor := math.Pow(1-rank, -1.5) // above 11 for a fifth of the keys
+		return time.Duration(min(factor*float64(s.Load), float64(s.Tail)))
+	default:
+		return s.Load
+	}
+}
+
+// IsAbsent reports whether the source has no item for the key.
+func (s Source) IsAbsent(key int) bool {
+	return 100*trait(key, absentTrait) < float64(s.AbsentPercent)
 }

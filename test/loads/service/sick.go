@@ -6,12 +6,9 @@ import (
 	"time"
 )
 
-// isPartlySick reports whether a seed gets a partly sick service. Every fifth seed does.
-func isPartlySick(seed uint64) bool { return seed%5 == 3 }
-
 // partlySick returns a service in which one table, one tenant or one node hangs for a while. Each node has its own
 // pool. The requests for the hanging keys occupy a part of that pool, so cache-aside can still serve the others.
-func (d dice) partlySick() Service {
+func (d dice) partlySick(events ...EventKind) Service {
 	s := Service{
 		Nodes:         oneOf(d, 1, 1, 2, 3),
 		RoundTrip:     d.duration(200*time.Microsecond, 2*ms),
@@ -24,7 +21,7 @@ func (d dice) partlySick() Service {
 			Reads:    d.count(400, 700),
 			Deadline: d.duration(200*ms, time.Second),
 		},
-		Event: Event{Kind: oneOf(d, LockedTable, HungTenant, SickNode)},
+		Event: Event{Kind: oneOf(d, events...)},
 	}
 	s.Event.At = d.multiple(s.Traffic.Length, 0.2, 0.3)
 	s.Event.Lasts = d.multiple(s.Traffic.Length, 0.4, 0.7)
@@ -48,6 +45,24 @@ func (d dice) partlySick() Service {
 		s.MaxConcurrentLoads = s.Source.Capacity
 	}
 	d.addSickKeys(&s)
+	return s
+}
+
+// newNode returns a service in which a new node replaces node 0 while a table is locked. The new node has never seen a
+// load of that table succeed.
+func (d dice) newNode() Service {
+	s := d.partlySick(LockedTable)
+	// The lock comes early, while most reads of the table are still misses.
+	s.StoredPercent = 0
+	s.Event.At = d.multiple(s.Traffic.Length, 0.05, 0.1)
+	s.Event.Lasts = d.multiple(s.Traffic.Length, 0.7, 0.9)
+	s.NewNodeAt = s.Event.At + d.multiple(s.Event.Lasts, 0.05, 0.3)
+	for i, r := range s.Requests {
+		if r.Node == 0 && r.At >= s.NewNodeAt {
+			s.Requests[i].Node = s.Nodes
+		}
+	}
+	s.Nodes++
 	return s
 }
 
