@@ -131,16 +131,15 @@ type Config[V any] struct {
 	// it could wait for loaders that are waiting for its connection.
 	MaxConcurrentLoads int
 
-	// MaxOrphanedLoads limits how many overdue loads of this cache go on without a reader on this node. Beyond the
-	// limit, the load that began last is cancelled, so that a locked table or a hanging tenant cannot fill the
-	// connection pool. Default 2.
+	// MaxOrphanedLoads limits how many loads of this cache go on without a reader on this node. The oldest go on, and
+	// the others are cancelled, so that a locked table or a hanging tenant cannot fill the connection pool. Default 2.
 	//
-	// A load is overdue after twice the node's usual load time, and never before the node's first successful load.
-	// Readers on other nodes do not count. A refresh has a reader for the timeout of the read that started it, and at
-	// least for a second. Under MaxConcurrentLoads, overdue loads without a reader leave one slot to other loads.
+	// Readers on other nodes do not count. A cancelled reader counts until 500 ms after its read began, or until its
+	// deadline if that is sooner. Under MaxConcurrentLoads, loads without a reader leave one slot to other loads.
+	// The limit neither counts nor cancels background loads, such as refreshes: limit those with MaxConcurrentLoads.
 	//
-	// Raise the limit if some items always take much longer than others, and longer than their readers wait. Keep it
-	// well below the size of the pool. CacheStats.LoadsShed counts the cancellations.
+	// Raise the limit if loads often take longer than their readers wait. A large value turns it off. To protect a
+	// pool, keep it well below the pool's size. CacheStats.LoadsShed counts the cancellations.
 	MaxOrphanedLoads int
 
 	// Entry derives an item's TTLs from its value, in place of TTL and LocalTTL. It is called after a load and a Set,

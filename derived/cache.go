@@ -65,8 +65,8 @@ type Config[K comparable, V any] struct {
 	// nearcache.DefaultLoadTimeout.
 	Timeout time.Duration
 
-	// MaxOrphanedLoads limits how many overdue computations go on after their readers have left: see
-	// nearcache.Config.MaxOrphanedLoads. Raise it if some values take much longer than others. Default 2.
+	// MaxOrphanedLoads limits how many computations go on after their readers have left: see
+	// nearcache.Config.MaxOrphanedLoads. Raise it if computations take longer than their readers wait. Default 2.
 	MaxOrphanedLoads int
 }
 
@@ -191,6 +191,9 @@ func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 	c.scope, c.view = n.NewScope(config.Name), config.newView(n.Local, config.Name)
 	c.base = c.view.Key("")
 	c.switches.Init(n)
+	advisor := readthrough.Advisor{Logger: n.Logger, Cache: config.Name}
+	c.demand.Init(config.MaxOrphanedLoads, &c.limiter, advisor)
+	c.contexts.OnScoped = advisor.BecameScoped
 	c.watch = readonly.NewWatch[localcache.Key](config.Name, n.OnModified)
 	c.switches.Set(readthrough.Sampled, c.watch != nil)
 	var err error

@@ -175,9 +175,6 @@ func (c *cache) compute(ctx context.Context, request *reqctx.Request, run *compu
 	if run.answer.foreign.Is() {
 		inputsOf(r).Refuse("", "Compute has returned the error of another context")
 	}
-	if run.answer.foreign.IsUnknown() && errors.Is(r.err, context.Canceled) {
-		c.demand.CancelledFromOutside()
-	}
 	if err := inputsOf(r).Seal(); err != nil {
 		r.err = fmt.Errorf("nearcache: cache %q: %w", c.config.Name, err)
 	}
@@ -251,11 +248,11 @@ func (c *cache) call(
 	defer cancel()
 	if run.own == 0 {
 		keys := []localcache.Key{run.key.hash}
-		end := c.demand.Begin(keys, localcache.Never, c.config.MaxOrphanedLoads, &c.limiter, load.Cancel)
+		counted := &inflight.CountedCall{Keys: keys, KeptUntil: localcache.Never, Cancel: load.Cancel}
+		c.demand.Begin(counted)
 		defer func() {
-			if advise := end(errs.Failure(err) == nil); advise {
-				readthrough.AdviseHigherLimit(c.node, c.config.Name)
-			}
+			ending := inflight.Ending{Succeeded: errs.Failure(err) == nil, CancelledFromOutside: load.CancelledFromOutside(err)}
+			c.demand.End(counted, ending)
 		}()
 	}
 	if !load.Start() {

@@ -139,7 +139,7 @@ func (i *instruments) create(meter metric.Meter) error {
 	i.stuck = m.observableUpDownCounter("nearcache.load.stuck", "{call}",
 		"Abandoned loader calls that are still running.")
 	i.shed = m.observableCounter("nearcache.load.shed", "{call}",
-		"Overdue loader calls without a reader that were cancelled because of MaxOrphanedLoads.")
+		"Loader calls without a reader that were cancelled because of MaxOrphanedLoads.")
 	i.queued = m.observableUpDownCounter("nearcache.load.queue.length", "{call}",
 		"Loader calls that wait because the cache's limit of concurrent loads is reached.")
 	i.shadows = m.observableCounter("nearcache.shadow.comparisons", "{comparison}",

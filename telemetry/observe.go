@@ -46,7 +46,7 @@ type CacheSnapshot struct {
 	FailSafe    int64 // nearcache.failsafe.served: reads answered with the last good value
 	Abandoned   int64 // nearcache.load.abandoned: loader calls that outlasted their timeout
 	Stuck       int64 // nearcache.load.stuck: abandoned loader calls that still run
-	Shed        int64 // nearcache.load.shed: overdue loader calls that were cancelled for lack of a reader
+	Shed        int64 // nearcache.load.shed: loader calls that were cancelled for lack of a reader
 	Queued      int64 // nearcache.load.queue.length: calls that wait for the limit of concurrent loads
 	Shadow      Shadow
 }

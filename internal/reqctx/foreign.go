@@ -28,8 +28,11 @@ func (f Foreign) Retries(before int, isNested bool) bool {
 // Is reports whether the error may come from another caller's context.
 func (f Foreign) Is() bool { return f != notForeign }
 
-// IsUnknown reports whether the end of the load's own request does not explain the error.
-func (f Foreign) IsUnknown() bool { return f == ofUnknown }
+// CancelledFromOutside reports whether the loader's error is a cancellation that neither the end of its own context nor
+// the end of its request explains.
+func (l *Load) CancelledFromOutside(err error) bool {
+	return errors.Is(err, context.Canceled) && l.Foreign(err) == ofUnknown
+}
 
 // Foreign classifies the error that the loader has returned.
 func (l *Load) Foreign(err error) Foreign {

@@ -9,6 +9,9 @@ import (
 
 // Keys records which context keys the loaders of one cache look up. The zero value is ready.
 type Keys struct {
+	// OnScoped is called when a nested load makes all later loads of the cache end with their callers. It may be nil.
+	OnScoped func()
+
 	read   keyList       // the context keys that loaders have looked up
 	last   atomic.Uint64 // a KeySet: the lookups of the last successful load and of later discarded ones
 	scoped atomic.Bool   // every load ends with its caller, as with RequestScoped

@@ -138,7 +138,9 @@ func (l *Load) Start() bool {
 
 // scopeToCall makes this load end with its caller, like the loads that it is nested in and their caches' later loads.
 func (l *Load) scopeToCall() bool {
-	l.keys.ScopeToCalls()
+	if wasScoped := l.keys.scoped.Swap(true); !wasScoped && l.keys.OnScoped != nil {
+		l.keys.OnScoped()
+	}
 	l.scoped.Store(true)
 	l.exclusive.Store(true)
 	if !l.holdCaller() {

@@ -19,14 +19,14 @@ const (
 	silentAfter = 500 * ms
 	// maxOrphans is the default of Config.MaxOrphanedLoads.
 	maxOrphans = 2
-	// farOverdue is how many of its node's usual load times a reader waits for another node's lease.
-	farOverdue = 10
+	// minPatience is how long a cancelled reader counts, and the shortest timeout that counts for a probe.
+	minPatience = 500 * ms
 )
 
 // slowRoundTrip is how long a round trip takes before it allows a hedged load.
 func (s *settings) slowRoundTrip() time.Duration { return s.options.RemoteTimeout / 10 }
 
-// orphanLimit is how many overdue loads of a cache may run without a reader.
+// orphanLimit is how many loads of a cache may run without a reader.
 func (s *settings) orphanLimit() int { return cmp.Or(s.config.MaxOrphanedLoads, maxOrphans) }
 
 // halfTime returns when a read has used half its time, or never.
@@ -42,12 +42,12 @@ func checkNotRepeated(h *history) string { return describe(h.needlessLoads(), tr
 
 // mayBeExtra reports whether a load may run beside another one while all nodes are alive. Redis does not store it.
 func (h *history) mayBeExtra(l *load, i item) bool {
-	return h.mayPassBatch(l, i) || h.mayPassOverdueLease(l, i) || h.mayLoadForTransaction(l, i)
+	return h.mayPassBatch(l, i) || h.mayProbe(l, i) || h.mayLoadForTransaction(l, i)
 }
 
-// mayPassOverdueLease reports whether the caller of a load had used half its time behind another node's load, which had
-// taken far longer than an earlier load on the caller's node.
-func (h *history) mayPassOverdueLease(l *load, i item) bool {
+// mayProbe reports whether the caller of a load had used half its time behind another node's load, which had taken
+// a whole timeout of that caller.
+func (h *history) mayProbe(l *load, i item) bool {
 	c := l.caller
 	if c == nil || l.began.at < c.halfTime() {
 		return false
@@ -55,16 +55,19 @@ func (h *history) mayPassOverdueLease(l *load, i item) bool {
 	return slices.ContainsFunc(h.items[i].loads, func(holder *load) bool {
 		waited := min(l.began.at, holder.ended.at) - holder.began.at + h.margin()
 		metLease := holder.node != l.node && holder.overlaps(c.halfTime()-h.margin(), l.began.at+h.margin())
-		return metLease && h.hadLoadWithin(l, waited/farOverdue, l.began.at)
+		return metLease && waited >= max(c.limit, minPatience)
 	})
 }
 
-// hadLoadWithin reports whether a load of the same cache and node as l had succeeded by some time, and taken at most so long.
-func (h *history) hadLoadWithin(l *load, took, by time.Duration) bool {
-	return slices.ContainsFunc(h.loads, func(other *load) bool {
-		succeededBefore := other.outcome != failed && other.ended.at <= by
-		return other.node == l.node && other.cache == l.cache && succeededBefore && other.took() <= took
-	})
+// isExpiredProbe reports whether a load may be a probe, and has run for half the timeout of its caller.
+func (h *history) isExpiredProbe(l *load) bool {
+	for i := range l.rows {
+		if !h.mayProbe(l, i) && h.calm(l.wanted(), l.began.at) { // after a fault, a lease can outlast its load
+			return false
+		}
+	}
+	return l.caller != nil && l.began.at >= l.caller.halfTime() &&
+		(l.took()-max(l.caller.limit, minPatience)/2).Abs() <= h.margin()
 }
 
 // mayPassBatch reports whether the caller of a load had used half its time behind a batch larger than its request.
@@ -325,7 +328,7 @@ func (h *history) knowsGenerations(r *read) bool {
 func checkCancellations(h *history) string {
 	for n, l := range h.loads {
 		ownsContext := l.shared() && !h.endsWithCaller(l) && (l.caller == nil || len(l.caller.writes) == 0)
-		if !h.cancelledEarly(l) || !ownsContext || h.revealsTransaction(l) {
+		if !h.cancelledEarly(l) || !ownsContext || h.revealsTransaction(l) || h.isExpiredProbe(l) {
 			continue
 		}
 		if r := h.readerOf(l); r != nil {
@@ -375,7 +378,7 @@ func (h *history) wouldBeKept(l *load) bool {
 	return false
 }
 
-// mayBeShed reports whether a load was overdue, and enough older loads without a reader ran beside it.
+// mayBeShed reports whether enough older loads without a reader ran beside a load.
 func (h *history) mayBeShed(l *load) bool {
 	olderOrphans := lists.Filter(h.loads, func(other *load) bool {
 		runsBeside := other != l && other.began.at <= l.began.at && other.ended.at >= l.ended.at
@@ -386,26 +389,25 @@ func (h *history) mayBeShed(l *load) bool {
 	if slots := h.config.MaxConcurrentLoads; slots > 0 {
 		limit = min(limit, slots-1)
 	}
-	return len(olderOrphans) >= limit && h.hadLoadWithin(l, l.took()/2, l.ended.at)
+	return len(olderOrphans) >= limit
 }
 
-// checkShedding looks for a load that began while too many overdue loads ran without a reader.
+// checkShedding looks for a load that began while too many loads ran without a reader.
 func checkShedding(h *history) string {
 	for n, l := range h.loads {
-		if orphans := h.overdueOrphansAt(l); orphans > h.orphanLimit() {
-			return fmt.Sprintf("load %d began at %v beside %d overdue loads without a reader", n+1, l.began.at, orphans)
+		if orphans := h.orphansAt(l); orphans > h.orphanLimit() {
+			return fmt.Sprintf("load %d began at %v beside %d loads without a reader", n+1, l.began.at, orphans)
 		}
 	}
 	return ""
 }
 
-// overdueOrphansAt counts the loads that certainly were overdue and had no reader when a read's load began. It returns 0
+// orphansAt counts the loads that certainly had no reader when a read's load began. It returns 0
 // after a cache's first cancellation, which may have turned the limit off.
-func (h *history) overdueOrphansAt(l *load) int {
+func (h *history) orphansAt(l *load) int {
 	if !h.isForeground(l) || !h.calm(0, l.began.at) {
 		return 0
 	}
-	var usual time.Duration // at most
 	var running []*load
 	for _, other := range h.loads {
 		switch {
@@ -414,13 +416,10 @@ func (h *history) overdueOrphansAt(l *load) int {
 			return 0
 		case other.ended.at > l.began.at:
 			running = append(running, other)
-		case other.outcome == succeeded:
-			usual = max(usual, other.took(), time.Nanosecond)
 		}
 	}
 	return len(lists.Filter(running, func(other *load) bool {
-		overdue := usual > 0 && l.wanted()-other.began.at > 2*usual
-		return overdue && h.isOrphan(other, l.wanted(), l.began.at)
+		return h.isOrphan(other, l.wanted(), l.began.at)
 	}))
 }
 
@@ -440,7 +439,8 @@ func (h *history) isForeground(l *load) bool {
 func (h *history) isOrphan(l *load, from, to time.Duration) bool {
 	wants := func(r *read) bool {
 		lingers := h.config.FailSafe.MaxAge > 0 && r.found && r.overlaps(from-h.leaseTTL(), to)
-		return r.node == l.node && (lingers || r.overlaps(from, to))
+		stillCounts := r.cancel && r.began.at <= to && from <= r.began.at+minPatience+h.margin()
+		return r.node == l.node && (lingers || stillCounts || r.overlaps(from, to))
 	}
 	for i := range l.rows {
 		if slices.ContainsFunc(h.items[i].reads, wants) || h.writesWithin(i, l.wanted(), to) > 0 {

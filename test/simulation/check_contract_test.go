@@ -14,13 +14,20 @@ func behindSlowLoad(first step, deadline time.Duration) scenario {
 	}}
 }
 
-// behindOverdueLoad is behindSlowLoad for a reader whose node has a usual load time.
-func behindOverdueLoad(deadline time.Duration) scenario {
+// behindLateLease has a reader on node 1 meet a load that has already run for some time.
+func behindLateLease(after, deadline time.Duration) scenario {
 	s := behindSlowLoad(step{do: getItem}, deadline)
-	s.steps[0].after = 100 * ms
-	s.steps = append([]step{{do: get, node: 1, key: 20}}, s.steps...)
+	s.steps[2].after = after
 	return s
 }
+
+// slowProbe has a probe run out of its time, while a patient reader waits on its node.
+var slowProbe = scenario{[]string{"LoadTimeout 2s"}, []step{
+	{do: crawlSource, lasts: 1000 * ms},
+	{do: getItem},
+	{after: 10 * ms, do: getItem, node: 1},
+	{after: 300 * ms, do: getItem, node: 1, deadline: 400 * ms},
+}}
 
 // behindSilentNode has a hedged load fail, while the first one runs on a node that has lost Redis.
 var behindSilentNode = scenario{[]string{"LoadTimeout 2s"}, []step{
@@ -36,7 +43,7 @@ func stalledAt(after time.Duration) scenario {
 	return scenario{steps: []step{{do: get, deadline: 400 * ms}, {after: after, do: freezeData, lasts: 700 * ms}}}
 }
 
-// backlogOf leaves so many overdue loads without a reader, and then starts another load.
+// backlogOf leaves so many loads without a reader, and then starts another load.
 func backlogOf(loads int) scenario {
 	return scenario{[]string{"LoadTimeout 2s"}, []step{
 		{do: get, key: 20},

@@ -405,11 +405,17 @@ var nearMisses = []struct {
 	{"a load of the reader's own node", "a live node's load is not repeated", cacheReader, mutant{
 		behindSlowLoad(step{do: getItem, node: 1}, 400*ms), loadBeside(1, 400*ms),
 	}},
-	{"a far overdue lease, before half of the time", "a live node's load is not repeated", cacheReader, mutant{
-		behindOverdueLoad(1900 * ms), loadBeside(1, 800*ms),
+	{"a late lease, before half of the time", "a live node's load is not repeated", cacheReader, mutant{
+		behindLateLease(600*ms, 400*ms), loadBeside(1, 100*ms),
 	}},
-	{"a lease that is not far overdue", "a live node's load is not repeated", cacheReader, mutant{
-		behindOverdueLoad(200 * ms), loadBeside(1, 100*ms),
+	{"a lease that is younger than the shortest timeout", "a live node's load is not repeated", cacheReader, mutant{
+		behindLateLease(200*ms, 200*ms), loadBeside(1, 150*ms),
+	}},
+	{"a lease that is younger than the reader's timeout", "a live node's load is not repeated", cacheReader, mutant{
+		behindLateLease(10*ms, 1000*ms), loadBeside(1, 800*ms),
+	}},
+	{"a probe that is cancelled before its time", "only harmful loads are cancelled", cacheReader, mutant{
+		slowProbe, func(h *history, _ []*read) { h.loads[1].ended.at -= 100 * ms },
 	}},
 	{"a batch as large as the request", "a live node's load is not repeated", cacheReader, mutant{
 		behindSlowLoad(step{do: getMany, keys: hotKeys}, 1200*ms),
@@ -455,7 +461,7 @@ var nearMisses = []struct {
 		loadAgain(1),
 	}},
 	{"the queue has moved before the transaction", "one load per key", cacheReader, mutant{
-		queuedBehindAnOrphan, func(h *history, _ []*read) { h.loads[1].ended.at -= 300 * ms },
+		queuedBehindABatch, func(h *history, _ []*read) { h.loads[1].ended.at -= 300 * ms },
 	}},
 	{"a transaction that has met nobody", "one load per key", cacheReader, mutant{
 		scenario{[]string{"transaction"}, []step{{do: get, inTransaction: true}, {after: 200 * ms, do: get}}},

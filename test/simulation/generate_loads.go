@@ -74,8 +74,8 @@ func (r race) backlog() []step {
 	}
 }
 
-// coldRead reads the nth key beyond the small batches. Its load also shows the node the usual time of a load, and
-// whether the loader takes a transaction.
+// coldRead reads the nth key beyond the small batches. Its load also shows the node whether the loader takes
+// a transaction.
 func (r race) coldRead(node, n int) step {
 	return step{do: getItem, node: node, cache: r.target.cache, key: 12 + n}
 }

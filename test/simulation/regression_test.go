@@ -18,15 +18,15 @@ var staleSideOfADiamond = scenario{options: []string{"ServeStale", "derived"}, s
 	{do: getItem, level: 2, side: 2},
 }}
 
-// In queuedBehindAnOrphan, a reader in a transaction makes its own query, because its key waits in a queue.
+// In queuedBehindABatch, a reader in a transaction makes its own query, because its key waits in a queue.
 // A second reader waits for the key when the batch leaves. Without it, the scheduler decides whether the key stays queued.
-// The first load is slow, so that the orphan is not overdue and keeps its slot.
-var queuedBehindAnOrphan = scenario{options: []string{"NegativeTTL", "MaxConcurrentLoads", "transaction"}, steps: []step{
-	{do: slowSource, lasts: 15 * ms},
+// A third reader waits for the batch's first load, which therefore keeps its slot.
+var queuedBehindABatch = scenario{options: []string{"NegativeTTL", "MaxConcurrentLoads", "transaction"}, steps: []step{
 	{do: getItem, key: 12},
 	{after: 400 * ms, do: crawlSource, lasts: 15 * ms},
 	{do: getMany, keys: 4, deadline: 100 * ms},
 	{after: 20 * ms, do: getItem, key: 1, deadline: 100 * ms},
+	{do: getItem},
 	{after: 290 * ms, do: getItem, key: 1, inTransaction: true},
 	{after: 300 * ms, do: getItem, key: 1},
 }}
@@ -62,7 +62,7 @@ var regressions = map[string]scenario{
 		},
 	},
 	"the second input of a diamond is stale":                      staleSideOfADiamond,
-	"a transaction meets the queued key of a batch that has left": queuedBehindAnOrphan,
+	"a transaction meets the queued key of a batch that has left": queuedBehindABatch,
 	"a failover loses the end of an overfilled mirror": {options: []string{"mirror", "failover"}, steps: []step{
 		{do: overfillMirror, lasts: 50 * ms}, {do: promoteReplica, lasts: 300 * ms},
 	}},

@@ -71,7 +71,7 @@ func (r *read) awaitSlot(
 	if r.plan.lease == toRefresh && r.plan.origin == nil {
 		return flights, errDeclined // the refresh would block a reader that already has its value
 	}
-	r.readerCounts.EnforceLimit() // an overdue load without a reader may hold the only slot
+	r.readerCounts.EnforceLimit() // a load without a reader may hold the only slot
 	// This read may have taken a flight over from a reader in a transaction, who must not wait for the slot.
 	for _, f := range flights {
 		f.Data.status.set(progress{state: queued, loader: r})

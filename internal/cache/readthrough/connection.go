@@ -70,7 +70,7 @@ func (r *read) answerAlone(open []*keyRead) {
 
 // hedgeInCall is startHedge for a reader whose loads must not overlap, as with RequestScoped. The reader's original
 // flights may no longer call its loader, so the hedged loads get a request of their own. Other readers share them.
-func (r *read) hedgeInCall(delayed []*keyRead) {
+func (r *read) hedgeInCall(delayed []delayedKey) {
 	r.reclaim()
 	if r.caller.hedgeRequest == nil {
 		r.caller.hedgeRequest = r.Contexts.Borrow(r.ctx)
@@ -80,8 +80,9 @@ func (r *read) hedgeInCall(delayed []*keyRead) {
 
 // hedgeAlone is hedgeInCall for a reader whose loader may turn out to use its transaction. That reader must wait for no
 // other load, so it makes its own query. If the query fails, the original flight may still answer.
-func (r *read) hedgeAlone(delayed []*keyRead) {
-	for i, own := range r.loadAlone(delayed, false) {
+func (r *read) hedgeAlone(delayed []delayedKey) {
+	open := lists.Map(delayed, func(d delayedKey) *keyRead { return d.keyRead })
+	for i, own := range r.loadAlone(open, false) {
 		delayed[i].hedge = own.flight
 	}
 }

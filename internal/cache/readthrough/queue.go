@@ -132,6 +132,11 @@ func (r *read) batchSize() int {
 	return 1
 }
 
+// fits reports whether a flight may join a loader call. All flights of a call must have the same time limit.
+func (r *read) fits(f *flight, call []*flight) bool {
+	return len(call) == 0 || len(call) < r.batchSize() && f.Data.probe.limit == call[0].Data.probe.limit
+}
+
 // next takes the flights for one loader call from the queue. If it reports false, the worker must exit.
 //
 // If a batch is abandoned, next drops the flights that no reader waits for. The batch's first loader call always runs,
@@ -142,7 +147,7 @@ func (r *read) next() (flights []*flight, ok bool) {
 	defer q.mu.Unlock()
 	drops := r.plan.batch && q.started && r.abandoned()
 	surplus := q.workers > r.maxWorkers()
-	for ; !surplus && len(q.ready) > 0 && len(flights) < r.batchSize(); q.ready = q.ready[1:] {
+	for ; !surplus && len(q.ready) > 0 && r.fits(q.ready[0], flights); q.ready = q.ready[1:] {
 		switch f := q.ready[0]; {
 		case !f.Data.queued.CompareAndSwap(true, false):
 		case drops && !r.awaited(f):
@@ -312,7 +317,7 @@ func (r *read) watchHolder(ctx context.Context, f *flight) localcache.Instant {
 		fs.status.set(p)
 		return 0
 	}
-	p.leaseSince = fs.leases.since
+	p.lease, p.leaseSince = fs.leases.lease, fs.leases.since
 	holder := l2.HolderOf(r.Keys.Full(fs.key), fs.reply.Data)
 	publish := func() {
 		p.keys, p.unresponsive = holder.Keys, fs.leases.unresponsive

@@ -33,6 +33,7 @@ type sharedResult struct {
 	expires localcache.Instant
 
 	leaseless bool
+	discarded bool      // the load was cancelled, so it has no result
 	created   *creation // with NoMarkers: the value that the load has stored in Redis, or nil
 
 	status *status // the status of the flight that loads; set when the load is claimed
@@ -40,19 +41,28 @@ type sharedResult struct {
 
 type claim = inflight.Load[sharedResult]
 
+// awaitedResult returns the result of the last load of this process that the flight waited for. It returns nil if there
+// is no such load, or if that load still runs.
+func (fs *flightState) awaitedResult() *sharedResult {
+	if fs.awaited == nil {
+		return nil
+	}
+	select {
+	case <-fs.awaited.Done:
+		return &fs.awaited.Result
+	default:
+		return nil
+	}
+}
+
 // takeShared ends a flight with the result of the load that it waited for, if that load has ended and is recent enough.
 // It reports whether it has ended the flight.
 func (r *read) takeShared(f *flight) bool {
 	fs := &f.Data
-	if fs.awaited == nil || r.plan.lease != toFill || !r.plan.loads() {
+	result := fs.awaitedResult()
+	if result == nil || r.plan.lease != toFill || !r.plan.loads() {
 		return false
 	}
-	select {
-	case <-fs.awaited.Done:
-	default:
-		return false
-	}
-	result := &fs.awaited.Result
 	if fs.beganAt >= result.validAt || result.expires != 0 && localcache.Now() >= result.expires {
 		if result.leaseless {
 			fs.leases.exhaust()

@@ -192,19 +192,15 @@ func (r *read) awaitUndoneStores(ctx context.Context, flights []*flight) error {
 // default read takes the value, because otherwise each slow load would run twice.
 func (r *read) supersedes(f *flight) *creation {
 	fs := &f.Data
-	if !r.plan.noMarkers || r.plan.lease != toFill || fs.reply.State != l2.Missing || fs.awaited == nil {
-		return nil
-	}
-	select {
-	case <-fs.awaited.Done:
-	default:
+	awaited := fs.awaitedResult()
+	if !r.plan.noMarkers || r.plan.lease != toFill || fs.reply.State != l2.Missing || awaited == nil {
 		return nil
 	}
 	needed := r.owner(fs.key).LastFence()
 	if r.plan.Bounded {
 		needed = max(needed, r.plan.NotBefore)
 	}
-	if created := fs.awaited.Result.created; created != nil && created.began < needed {
+	if created := awaited.created; created != nil && created.began < needed {
 		return created
 	}
 	return nil

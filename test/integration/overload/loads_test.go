@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -97,8 +98,8 @@ func giveUpOn(t *testing.T, cache getter, keys []string) {
 	}
 }
 
-func TestLoadsOfAHealthySourceFinishWithoutReaders(t *testing.T) {
-	typedAndDerived(t, func(t *testing.T, db *source, cache getter) {
+func TestLargeLimitLetsAllLoadsFinishWithoutReaders(t *testing.T) {
+	typedAndDerivedWithLimit(t, math.MaxInt, func(t *testing.T, db *source, cache getter) {
 		db.took = 3 * time.Second
 		for _, round := range []string{"before a load has ended", "afterwards"} {
 			keys := Numbered(round, 50)
@@ -141,7 +142,7 @@ func TestSourceThatHasBecomeSlowFillsTheCacheUnderAHigherLimit(t *testing.T) {
 	})
 }
 
-// The slow items are overdue, so they need a higher limit.
+// The slow items outlast their readers, so they need a higher limit.
 func TestSlowItemsBesideFastOnesAreNotCancelled(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		fast, slow := &source{took: time.Millisecond}, &source{took: 3 * time.Second}
@@ -334,21 +335,7 @@ func TestLoadsThatShareQueriesAreNotShed(t *testing.T) {
 	}
 }
 
-func TestOneFastLoadDoesNotMakeTheOthersOverdue(t *testing.T) {
-	typedAndDerived(t, func(t *testing.T, db *source, cache getter) {
-		for _, took := range []time.Duration{time.Second, time.Millisecond} {
-			db.took = took
-			Check(t, errorOf(cache.Get(t.Context(), took.String())))
-		}
-		db.took = time.Second
-		giveUpOn(t, cache, Numbered("", 30))
-		if n := db.running.Load(); n != 30 {
-			t.Errorf("%d of 30 loads still run", n)
-		}
-	})
-}
-
-// After one fast load, all others are overdue. Only those without a reader count towards the limit.
+// Only the loads without a reader count towards the limit.
 func TestSourceThatAnswersItsReadersIsNotBehind(t *testing.T) {
 	for name, impatient := range map[string]int{"few leave": 10, "many leave": 50} {
 		t.Run(name, func(t *testing.T) {

@@ -1,10 +1,12 @@
 package overload_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
@@ -12,9 +14,12 @@ import (
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-const slowItemAdvice = "raise Config.MaxOrphanedLoads"
+const (
+	slowItemAdvice = "raise Config.MaxOrphanedLoads"
+	limitIsOff     = "Config.MaxOrphanedLoads no longer applies"
+)
 
-// A partlySick is a node whose source is fast, except for the keys that begin with "slow". It has seen a fast load.
+// A partlySick is a node whose source is fast, except for the keys that begin with "slow".
 type partlySick struct {
 	*nearcache.Cache[string]
 	client *nearcache.Client
@@ -29,19 +34,18 @@ func newPartlySick(t *testing.T, slowLoad time.Duration, config nearcache.Config
 	n.client = Open(t, options)
 	config.Load = slowOrFast(n.slow, &source{took: 20 * ms})
 	n.Cache = NewCache(t, n.client, config)
-	Want(t, n.Cache, "usual", "usual")
 	return n
 }
 
-func (n partlySick) wantRunning(t *testing.T, loads int64) {
+func (s *source) wantRunning(t *testing.T, loads int64) {
 	t.Helper()
-	if got := n.slow.running.Load(); got != loads {
-		t.Errorf("%d slow loads run, want %d", got, loads)
+	synctest.Wait()
+	if got := s.running.Load(); got != loads {
+		t.Errorf("%d loads run, want %d", got, loads)
 	}
 }
 
-// The readers leave before their loads are overdue, and no further read follows.
-func TestOnlyTheOldestOverdueOrphansGoOn(t *testing.T) {
+func TestOnlyTheOldestOrphansGoOn(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		n := newPartlySick(t, time.Second, nearcache.Config[string]{})
 		keys := Numbered("slow", 6)
@@ -51,9 +55,7 @@ func TestOnlyTheOldestOverdueOrphansGoOn(t *testing.T) {
 			time.Sleep(ms)
 		}
 		readers.Wait()
-		n.wantRunning(t, 6)
-		time.Sleep(30 * ms)
-		n.wantRunning(t, 2)
+		n.slow.wantRunning(t, 2)
 		time.Sleep(time.Second)
 		for _, key := range keys[:2] {
 			Check(t, errorOf(n.Get(within(t, 10*ms), key)))
@@ -71,7 +73,7 @@ func TestHangingOrphansCauseNoAdvice(t *testing.T) {
 		for range 3 { // the same keys again
 			giveUpOn(t, n, Numbered("slow", 10))
 			time.Sleep(50 * ms)
-			n.wantRunning(t, 2)
+			n.slow.wantRunning(t, 2)
 		}
 		time.Sleep(nearcache.DefaultLoadTimeout)
 		if strings.Contains(n.log.String(), slowItemAdvice) {
@@ -110,7 +112,7 @@ func TestHangingTenantLeavesASlotFree(t *testing.T) {
 	}
 }
 
-// If an overdue orphan always gave up the only slot, a slow item would never reach the cache.
+// If an orphan always gave up the only slot, a slow item would never reach the cache.
 func TestSlowItemKeepsAnOnlySlotThatNobodyNeeds(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		n := newPartlySick(t, time.Second, nearcache.Config[string]{MaxConcurrentLoads: 1})
@@ -130,41 +132,150 @@ func (n partlySick) setDue(t *testing.T) (keys []string) {
 	return keys
 }
 
-func TestHangingRefreshesBecomeOrphans(t *testing.T) {
-	for name, test := range map[string]struct {
-		timeout, after time.Duration
-		detached       bool
-	}{
-		"after a second":       {timeout: 300 * ms, after: time.Second},
-		"after a long timeout": {timeout: 3 * time.Second, after: 3 * time.Second},
-		"with DetachedRefresh": {timeout: 3 * time.Second, after: 3 * time.Second, detached: true},
-	} {
-		RunVirtual(t, name, func(t *testing.T) {
-			config := nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5, DetachedRefresh: test.detached}
-			n := newPartlySick(t, time.Hour, config)
-			for _, key := range n.setDue(t) {
-				Check(t, errorOf(n.Get(within(t, test.timeout), key)))
+func TestLimitNeitherCountsNorCancelsRefreshes(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newPartlySick(t, 3*time.Second, nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5})
+		keys, cold := n.setDue(t), Numbered("slow and cold", 2)
+		for _, key := range keys {
+			Check(t, errorOf(n.Get(within(t, 100*ms), key)))
+		}
+		giveUpOn(t, n, cold)
+		time.Sleep(4 * time.Second)
+		for _, key := range append(keys, cold...) {
+			if got, err := n.Get(within(t, 10*ms), key); got != key {
+				t.Errorf("%s: got %q, %v", key, got, err)
 			}
-			time.Sleep(test.after - 10*ms)
-			n.wantRunning(t, 10)
-			time.Sleep(20 * ms)
-			n.wantRunning(t, 2)
+		}
+	})
+}
+
+// Nothing else limits refreshes, so the manual advises MaxConcurrentLoads.
+func TestMaxConcurrentLoadsLimitsHangingRefreshes(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newPartlySick(t, time.Hour, nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5, MaxConcurrentLoads: 4})
+		for _, key := range n.setDue(t) {
+			Check(t, errorOf(n.Get(within(t, 100*ms), key)))
+		}
+		time.Sleep(3 * time.Second)
+		n.slow.wantRunning(t, 4)
+	})
+}
+
+// direct returns a typed or a derived cache that calls load itself.
+func direct(t *testing.T, kind string, load func(context.Context, string) (string, error)) (getter, *Logs) {
+	options, log := OptionsFor(StartMemory(t)), new(Logs)
+	options.Logger = log.Logger()
+	client := Open(t, options)
+	if kind == "typed" {
+		return StringCache(t, client, load), log
+	}
+	pages, err := derived.New(client, derived.Config[string, string]{Name: "pages", Compute: load})
+	Check(t, err)
+	return pages, log
+}
+
+var kinds = []string{"typed", "derived"}
+
+func TestLimitDoesNotDependOnEarlierLoads(t *testing.T) {
+	histories := map[string][]time.Duration{"none": nil, "quick": {ms}, "slow": {3 * time.Second}}
+	for _, kind := range kinds {
+		for name, history := range histories {
+			RunVirtual(t, kind+"/"+name, func(t *testing.T) {
+				db := new(source)
+				cache, _ := direct(t, kind, db.load)
+				for _, db.took = range history {
+					Check(t, errorOf(cache.Get(t.Context(), "earlier")))
+				}
+				db.took = 3 * time.Second
+				giveUpOn(t, cache, Numbered("", 10))
+				db.wantRunning(t, 2)
+			})
+		}
+	}
+}
+
+func TestCancelledReaderCountsForHalfASecond(t *testing.T) {
+	for _, kind := range kinds {
+		for timeout, counts := range map[time.Duration]time.Duration{time.Hour: 500 * ms, 200 * ms: 200 * ms} {
+			RunVirtual(t, fmt.Sprint(kind, "/", timeout), func(t *testing.T) {
+				db := &source{took: time.Second}
+				cache, _ := direct(t, kind, db.load)
+				request, disconnect := context.WithTimeout(t.Context(), timeout)
+				time.AfterFunc(50*ms, disconnect)
+				for _, key := range Numbered("", 6) {
+					go func() { Mentions(t, errorOf(cache.Get(request, key)), "canceled") }()
+				}
+				time.Sleep(counts - ms)
+				db.wantRunning(t, 6)
+				time.Sleep(2 * ms)
+				db.wantRunning(t, 2)
+			})
+		}
+	}
+}
+
+func TestUnrelatedCancellationKeepsTheLimit(t *testing.T) {
+	for _, kind := range kinds {
+		RunVirtual(t, kind, func(t *testing.T) {
+			db := &source{took: time.Second}
+			cache, log := direct(t, kind, func(ctx context.Context, key string) (string, error) {
+				if key == "cancelled" {
+					return "", context.Canceled
+				}
+				return db.load(ctx, key)
+			})
+			Check(t, errorOf(cache.Get(t.Context(), "first")))
+			db.took = 4 * time.Second
+			for _, round := range []string{"before", "after"} {
+				giveUpOn(t, cache, Numbered(round, 5))
+				time.Sleep(3 * time.Second)
+				db.wantRunning(t, 2)
+				time.Sleep(time.Second)
+				Mentions(t, errorOf(cache.Get(t.Context(), "cancelled")), "canceled")
+			}
+			if strings.Contains(log.String(), limitIsOff) {
+				t.Error(log)
+			}
 		})
 	}
 }
 
-func TestSlowRefreshesOfReadersWithoutDeadlineGoOn(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		n := newPartlySick(t, time.Second, nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5})
-		keys := n.setDue(t)
-		for _, key := range keys {
-			Check(t, errorOf(n.Get(t.Context(), key)))
-		}
-		time.Sleep(2 * time.Second)
-		for _, key := range keys {
-			Want(t, n.Cache, key, key)
-		}
-	})
+func TestSharedQueryTurnsTheLimitOffAndSaysSo(t *testing.T) {
+	for _, kind := range kinds {
+		RunVirtual(t, kind, func(t *testing.T) {
+			slow, shared := &source{took: time.Second}, &singleflight{source: source{took: 100 * ms}}
+			cache, log := direct(t, kind, func(ctx context.Context, key string) (string, error) {
+				if strings.HasPrefix(key, "slow") {
+					return slow.load(ctx, key)
+				}
+				return shared.load(ctx, key)
+			})
+			giveUpOn(t, cache, Numbered("slow", 2))
+			for _, round := range Numbered("", 3) {
+				begin(t, func() { _, _ = cache.Get(within(t, 20*ms), "impatient"+round) })
+				Check(t, errorOf(cache.Get(t.Context(), "patient"+round)))
+			}
+			if logged := strings.Count(log.String(), limitIsOff); logged != 1 || shared.cancelled != 1 {
+				t.Errorf("%d queries were cancelled, and %d lines logged; want 1 and 1", shared.cancelled, logged)
+			}
+		})
+	}
+}
+
+func TestScopeFromANestedLoadIsLoggedOnce(t *testing.T) {
+	for _, kind := range kinds {
+		RunVirtual(t, kind, func(t *testing.T) {
+			inner := newPartlySick(t, ms, nearcache.Config[string]{RequestScoped: true})
+			outer, log := direct(t, kind, func(ctx context.Context, key string) (string, error) { return inner.Get(ctx, key) })
+			for _, key := range Numbered("", 3) {
+				_, _ = outer.Get(t.Context(), key) // a derived value refuses the input of another client, after its load
+			}
+			const line = "has made this cache request-scoped"
+			if strings.Count(log.String(), line) != 1 || strings.Contains(inner.log.String(), line) {
+				t.Errorf("outer:\n%s\ninner:\n%s", log, inner.log)
+			}
+		})
+	}
 }
 
 // Each load of a patient reader succeeds, however long the queue is.

@@ -104,7 +104,6 @@ func failuresAfter(t *testing.T, i incident, next func(waiters int) int) int64 {
 	return failures.Load()
 }
 
-// The times of queued loads grow step by step, so each is close to the last one. They must not become the usual time.
 func TestRequestsRecoverSoonAfterASlowSource(t *testing.T) {
 	incidents := map[string]incident{
 		"suddenly":       {begins: time.Second},

@@ -11,11 +11,11 @@ import (
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-// withLastGood returns a cache with RetryAfter whose item "k" has expired. Its last good value took so long to load.
-func withLastGood(t *testing.T, took time.Duration, config nearcache.Config[string]) *nearcache.Cache[string] {
+// withLastGood returns a cache with RetryAfter whose item "k" has expired.
+func withLastGood(t *testing.T, config nearcache.Config[string]) *nearcache.Cache[string] {
 	config.TTL, config.FailSafe = time.Second, nearcache.FailSafe{MaxAge: time.Hour, RetryAfter: 30 * time.Second}
 	cache := newNode(t, StartMemory(t), config)
-	Check(t, errorOf(cache.GetFunc(t.Context(), "k", (&source{took: took}).load)))
+	Check(t, errorOf(cache.GetFunc(t.Context(), "k", new(source).load)))
 	time.Sleep(2 * time.Second)
 	return cache
 }
@@ -34,7 +34,7 @@ func TestRetryAfterFollowsTheLoadersOwnTimeout(t *testing.T) {
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			db := &source{took: time.Hour}
-			cache := withLastGood(t, 5*ms, nearcache.Config[string]{
+			cache := withLastGood(t, nearcache.Config[string]{
 				RequestScoped: test.scoped,
 				Load: func(ctx context.Context, key string) (string, error) {
 					ctx, cancel := context.WithTimeout(ctx, ownTimeout)
@@ -63,26 +63,27 @@ func readOnRequest(
 	return cache.GetFunc(request, "k", load, options...)
 }
 
-func TestImpatientClientStartsNoPause(t *testing.T) {
+// Repeated timeouts of a dataloader's clients look like the loader's own, so they start RetryAfter.
+func TestOnlyRepeatedImpatientClientsStartAPause(t *testing.T) {
 	const took, patience = 100 * ms, 20 * ms
 	for name, test := range map[string]struct {
-		usual    time.Duration
+		want     string
 		requests int
 		options  []nearcache.ReadOption
 	}{
-		"one request":                       {usual: ms, requests: 1},
-		"less patience than a usual load":   {usual: took, requests: 5},
-		"a slow source, and a fresh reader": {usual: ms, requests: 5, options: []nearcache.ReadOption{nearcache.Fresh()}},
+		"one request":                       {requests: 1, want: "new"},
+		"five requests":                     {requests: 5, want: "k"},
+		"five requests, and a fresh reader": {requests: 5, want: "new", options: []nearcache.ReadOption{nearcache.Fresh()}},
 	} {
 		for timing, pause := range map[string]time.Duration{"a later reader": 2 * patience, "a waiting reader": patience / 2} {
 			RunVirtual(t, name+"/"+timing, func(t *testing.T) {
-				cache := withLastGood(t, test.usual, nearcache.Config[string]{})
+				cache := withLastGood(t, nearcache.Config[string]{})
 				for range test.requests {
 					time.Sleep(2 * patience)
 					begin(t, func() { _, _ = readOnRequest(within(t, patience), cache, took) })
 				}
 				time.Sleep(pause - 10*ms)
-				if got, err := readOnRequest(t.Context(), cache, took, test.options...); got != "new" || err != nil {
+				if got, err := readOnRequest(t.Context(), cache, took, test.options...); got != test.want || err != nil {
 					t.Errorf("got %q, %v", got, err)
 				}
 			})
@@ -92,7 +93,7 @@ func TestImpatientClientStartsNoPause(t *testing.T) {
 
 func TestSuccessBetweenTwoTimeoutsPreventsThePause(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
-		cache := withLastGood(t, ms, nearcache.Config[string]{})
+		cache := withLastGood(t, nearcache.Config[string]{})
 		for range 3 {
 			_, _ = readOnRequest(within(t, 20*ms), cache, time.Second)
 			time.Sleep(10 * ms)

@@ -1,8 +1,10 @@
 package overload_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -20,92 +22,134 @@ func holdLease(t *testing.T, server interface{ Addr() string }, db *source) {
 	begin(t, func() { _, _ = holder.Get(t.Context(), "k") })
 }
 
-func TestNodeWithoutDatabaseFailsNoReadOfAnotherNode(t *testing.T) {
+// The first probe ends 520 ms after the first read has begun, which is too late for six readers at most.
+func TestNodeWithoutDatabaseFailsOnlyTheFirstReadsOfAnotherNode(t *testing.T) {
 	for name, scoped := range sharedAndScoped {
 		RunVirtual(t, name, func(t *testing.T) {
 			db, server := &source{took: 20 * ms}, StartMemory(t)
 			cache := newNode(t, server, nearcache.Config[string]{Load: db.load, RequestScoped: scoped})
-			Want(t, cache, "usual", "usual")
 			holdLease(t, server, &source{took: time.Hour})
 			var readers sync.WaitGroup
-			for range 600 {
-				readers.Go(func() { Check(t, errorOf(cache.Get(within(t, 500*ms), "k"))) })
+			for i := range 600 {
+				readers.Go(func() {
+					if _, err := cache.Get(within(t, 500*ms), "k"); err != nil && i > 5 {
+						t.Errorf("read %d: %v", i, err)
+					}
+				})
 				time.Sleep(5 * ms)
 				if n := db.running.Load(); n > 1 {
 					t.Fatalf("%d hedged loads run at once", n)
 				}
 			}
 			readers.Wait()
-			if n := db.queries.Load() - 1; n > 3 {
+			if n := db.queries.Load(); n > 3 {
 				t.Errorf("%d hedged loads in three seconds, want one for each MaxStaleness", n)
 			}
 		})
 	}
 }
 
-// The holder's load takes 900 ms, and the reader has a second.
-func TestLeaseIsHedgedOnlyWhenFarOverdue(t *testing.T) {
-	for _, test := range []struct {
-		usual, deadline time.Duration // 0 is none
-		hedges          int64
+// keepReading starts a read every 10 ms for a while, and waits for all reads.
+func keepReading(while time.Duration, read func()) {
+	var readers sync.WaitGroup
+	for range while / (10 * ms) {
+		readers.Go(read)
+		time.Sleep(10 * ms)
+	}
+	readers.Wait()
+}
+
+func TestLiveLeaseIsProbedOnceAfterATimeoutAndForHalfOfIt(t *testing.T) {
+	for name, test := range map[string]struct {
+		timeout, counts time.Duration
+		perKey          bool
+		options         []nearcache.ReadOption
 	}{
-		{usual: 0, deadline: time.Second},
-		{usual: 95 * ms, deadline: time.Second},
-		{usual: 5 * ms, deadline: 2 * time.Second},
-		{usual: 5 * ms},
-		{usual: 80 * ms, deadline: time.Second, hedges: 1},
+		"a second":         {timeout: time.Second, counts: time.Second},
+		"a short timeout":  {timeout: 100 * ms, counts: 500 * ms},
+		"per-key tracking": {timeout: time.Second, counts: time.Second, perKey: true},
+		"Fresh":            {timeout: time.Second, counts: time.Second, options: []nearcache.ReadOption{nearcache.Fresh()}},
 	} {
-		RunVirtual(t, fmt.Sprint(test), func(t *testing.T) {
-			slow, server := &source{took: 900 * ms}, StartMemory(t)
-			cache := newNode(t, server, nearcache.Config[string]{
-				Load: func(ctx context.Context, key string) (string, error) {
-					if key == "usual" {
-						return (&source{took: test.usual}).load(ctx, key)
-					}
-					return slow.load(ctx, key)
-				},
+		RunVirtual(t, name, func(t *testing.T) {
+			db, server, log := &source{took: 4 * time.Second}, StartMemory(t), new(Logs)
+			options := OptionsFor(server)
+			options.Logger = log.Logger()
+			if test.perKey {
+				TrackKeys(&options)
+			}
+			client := Open(t, options)
+			cache := NewCache(t, client, nearcache.Config[string]{Load: db.load})
+			holdLease(t, server, &source{took: db.took})
+			var readers sync.WaitGroup
+			readers.Go(func() { Check(t, errorOf(cache.Get(t.Context(), "k"))) })
+			readers.Go(func() {
+				keepReading(db.took, func() { _, _ = cache.Get(within(t, test.timeout), "k", test.options...) })
 			})
-			if test.usual > 0 {
-				Want(t, cache, "usual", "usual")
-			}
-			holdLease(t, server, slow)
-			ctx := t.Context()
-			if test.deadline > 0 {
-				ctx = within(t, test.deadline)
-			}
-			began := time.Now()
-			Check(t, errorOf(cache.Get(ctx, "k")))
-			if took, hedges := time.Since(began), slow.queries.Load()-1; took > slow.took || hedges != test.hedges {
-				t.Errorf("the read took %v and made %d hedged loads, want %d", took, hedges, test.hedges)
+			time.Sleep(test.counts - ms)
+			db.wantRunning(t, 0)
+			time.Sleep(test.counts / 2)
+			db.wantRunning(t, 1)
+			time.Sleep(20 * ms)
+			db.wantRunning(t, 0)
+			readers.Wait()
+			probes, failures := db.queries.Load(), StatsOf(client).LoadErrors
+			if probes != 1 || failures != 0 || strings.Contains(log.String(), "LoadTimeout") {
+				t.Errorf("%d probes and %d failed loads, want 1 and 0:\n%s", probes, failures, log)
 			}
 		})
 	}
 }
 
-// The usual time stays at that of the first load, because all later loads are overdue.
-func TestOneFastLoadDoesNotMakeEveryLeaseFarOverdue(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		db, server := &source{took: ms}, StartMemory(t)
-		cache := newNode(t, server, nearcache.Config[string]{Load: db.load})
-		Want(t, cache, "fast", "fast")
-		db.took = 300 * ms
-		Want(t, cache, "ordinary", "ordinary")
-		holdLease(t, server, db)
-		Check(t, errorOf(cache.Get(within(t, 400*ms), "k")))
-		if n := db.queries.Load(); n != 3 {
-			t.Errorf("three items took %d queries", n)
-		}
-	})
+func TestLoadThatIsInTimeIsNotProbed(t *testing.T) {
+	for _, timeout := range []time.Duration{0, time.Second} {
+		RunVirtual(t, timeout.String(), func(t *testing.T) {
+			db, server := &source{took: ms}, StartMemory(t)
+			cache := newNode(t, server, nearcache.Config[string]{Load: db.load})
+			Want(t, cache, "quick", "quick")
+			holdLease(t, server, &source{took: cmp.Or(timeout, 4*time.Second)})
+			keepReading(time.Second, func() {
+				ctx := t.Context()
+				if timeout > 0 {
+					ctx = within(t, timeout)
+				}
+				Check(t, errorOf(cache.Get(ctx, "k")))
+			})
+			if n := db.queries.Load() - 1; n != 0 {
+				t.Errorf("%d probes", n)
+			}
+		})
+	}
 }
 
-func TestFarOverdueWriteIsNotHedged(t *testing.T) {
+// One key has the lease of a live node, and the other that of a dead node. Only the probe has a time limit.
+func TestProbeSharesNoCallWithAnotherHedgedLoad(t *testing.T) {
+	for _, keys := range [][]string{{"k", "dead"}, {"dead", "k"}} {
+		RunVirtual(t, keys[0], func(t *testing.T) {
+			db, server := &source{took: 100 * ms}, StartMemory(t)
+			cache := newNode(t, server, nearcache.Config[string]{
+				LoadMany: func(ctx context.Context, keys []string) (map[string]string, error) {
+					if len(keys) > 1 {
+						t.Errorf("one call has %q", keys)
+					}
+					return db.loadMany(ctx, keys)
+				},
+			})
+			holdLease(t, server, &source{took: time.Hour})
+			server.Do(t, "SET", Prefix+"dead", l2.NewLease(""), "PX", "6000")
+			giveUpOn(t, cache, []string{"k"})
+			time.Sleep(2 * time.Second)
+			Check(t, errorOf(cache.GetMany(within(t, 2*time.Second), keys)))
+		})
+	}
+}
+
+func TestSlowWriteIsNotProbed(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		db, server := &source{took: ms}, StartMemory(t)
 		cache := newNode(t, server, nearcache.Config[string]{Load: db.load})
-		Want(t, cache, "usual", "usual")
 		server.Do(t, "SET", Prefix+"k", l2.NewWriteMarker(""), "PX", "6000")
-		Mentions(t, errorOf(cache.Get(within(t, 3*time.Second), "k")), "deadline")
-		if n := db.queries.Load() - 1; n != 0 {
+		keepReading(3*time.Second, func() { Mentions(t, errorOf(cache.Get(within(t, time.Second), "k")), "deadline") })
+		if n := db.queries.Load(); n != 0 {
 			t.Errorf("%d hedged loads", n)
 		}
 	})

@@ -44,7 +44,7 @@ var faults = []fault{
 	{"contract 3: a reader waits for a slow store", pipeline + "store.go",
 		`if r.plan.lease != toFill || a.marker == ""`, "OLD || PLANTED"},
 	{"contract 4: a load ends with its last reader", "internal/cache/inflight/reader_counts.go",
-		"if now >= c.keptUntil", "OLD || PLANTED"},
+		"if now >= c.KeptUntil", "OLD || PLANTED"},
 	{"contract 4: a backlog is not shed", "internal/cache/inflight/shedder.go",
 		"if s.coupled", "OLD || PLANTED"},
 	{"contract 5: readers share a dataloader's cancellation", pipeline + "answer.go",
