@@ -14,24 +14,37 @@
 //	bus, err := broadcast.New(broadcast.Options{Transport: transport})
 //	defer bus.Close(ctx)
 //
-// A subscriber handles both messages and gaps:
+// To reload a configuration, let messages and gaps only signal one goroutine. One disconnect can report a gap for each
+// publisher, so a handler that reloads would do so many times.
 //
-//	_, err = bus.Subscribe(ctx, "config", broadcast.Handler{
-//		Message: func(ctx context.Context, m broadcast.Message) error {
-//			return reload(ctx, string(m.Payload))
+//	pending := make(chan struct{}, 1)
+//	signal := func() {
+//		select {
+//		case pending <- struct{}{}:
+//		default: // the pending reload will also see this change
+//		}
+//	}
+//	_, err = bus.Subscribe(ctx, "reload", broadcast.Handler{
+//		Message: func(context.Context, broadcast.Message) error {
+//			signal()
+//			return nil
 //		},
-//		Gap: func(ctx context.Context, gap broadcast.Gap) {
+//		Gap: func(_ context.Context, gap broadcast.Gap) {
 //			if gap.MustFlush() {
-//				reloadEverything(ctx)
+//				signal()
 //			}
 //		},
-//	})
+//	}, broadcast.ReceiveOwn())
 //
-// Another node publishes:
+// That goroutine must read caches and mirrors with nearcache.Fresh, because a message can overtake the invalidation of
+// an earlier write. If the reload fails, it keeps the old state and tries again. The package's example has that code.
 //
-//	err = bus.Publish(ctx, broadcast.Message{Topic: "config", Payload: []byte("rate-limits")})
+// Any node publishes after its write:
 //
-// A bus receives its own messages only with [ReceiveOwn]. [NewTopic] adds typed values.
+//	err = bus.Publish(ctx, broadcast.Message{Topic: "reload"})
+//
+// A bus receives its own messages only with [ReceiveOwn]. [NewTopic] adds typed values. The guide is
+// https://github.com/go-nearcache/nearcache/blob/main/docs/messages.md.
 //
 // # Guarantees
 //
@@ -129,6 +142,6 @@
 //
 // Each of these has a fence, except for plain Pub/Sub on a cluster and any Pub/Sub on Dragonfly. Kafka, RabbitMQ, NATS
 // and gossip are separate modules below this package. All transports pass the conformance suite of package
-// broadcasttest. For a comparison, and for using a bus with a cache, see
+// broadcasttest. For a comparison, and for caches without tracking, see
 // https://github.com/go-nearcache/nearcache/blob/main/docs/transports.md.
 package broadcast

@@ -7,7 +7,6 @@ import (
 	"log"
 	"os"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -56,43 +55,6 @@ func ExampleTopic() {
 	}
 	fmt.Printf("%+v\n", <-seen)
 	// Output: {Product:tea Cents:450}
-}
-
-// A configuration that every node reloads when one says so, and also when it may have missed that.
-func ExampleBus_Subscribe_configReload() {
-	ctx := context.Background()
-	network := broadcast.NewNetwork(broadcast.NetworkOptions{})
-	node := must(broadcast.New(broadcast.Options{Transport: network.Transport()}))
-	admin := must(broadcast.New(broadcast.Options{Transport: network.Transport()}))
-	defer node.Close(ctx)
-	defer admin.Close(ctx)
-
-	var stored atomic.Int64 // what the database holds
-	stored.Store(1)
-	reloaded := make(chan int64)
-	reload := func() { reloaded <- stored.Load() }
-	must(node.Subscribe(ctx, "config", broadcast.Handler{
-		Message: func(context.Context, broadcast.Message) error { reload(); return nil },
-		Gap: func(_ context.Context, gap broadcast.Gap) {
-			if gap.MustFlush() {
-				reload()
-			}
-		},
-	}))
-
-	stored.Store(2)
-	if err := admin.Publish(ctx, broadcast.Message{Topic: "config"}); err != nil {
-		log.Fatal(err)
-	}
-	fmt.Println("reloaded version", <-reloaded)
-
-	network.Disconnect() // the broker goes away, and with it the news of version 3
-	stored.Store(3)
-	network.Connect()
-	fmt.Println("reloaded version", <-reloaded)
-	// Output:
-	// reloaded version 2
-	// reloaded version 3
 }
 
 // One node asks all others, and takes what has come when the time is up.

@@ -53,7 +53,7 @@ type Options struct {
 	// of the nearcache client that uses the bus, or else OpenTelemetry's global providers.
 	Telemetry *telemetry.Telemetry
 
-	// Logger gets warnings about gaps, unreadable frames and panics of handlers. Default: no logging.
+	// Logger reports gaps, unreadable frames and handlers' errors and panics. Default: no logging.
 	Logger *slog.Logger
 }
 

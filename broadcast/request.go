@@ -31,8 +31,8 @@ type Replies struct {
 // has [ReceiveOwn]. Request returns when all known subscribers have replied, or when ctx ends. Missing replies are not
 // an error, but ctx must have a deadline or be cancellable.
 //
-// A bus knows the subscribers only while it subscribes to the topic itself. Otherwise Request waits until ctx ends.
-// Each reply travels to all nodes that make requests on the topic.
+// A bus knows the subscribers only while it subscribes to the topic itself. If it knows none that would reply,
+// Request waits until ctx ends. Each reply travels to all nodes that make requests on the topic.
 //
 // The errors are those of [Bus.Publish] and [Bus.Subscribe].
 func (b *Bus) Request(ctx context.Context, m Message) (Replies, error) {

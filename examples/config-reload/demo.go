@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -24,12 +25,13 @@ func run(ctx context.Context, out io.Writer, transport, address string) (err err
 	if err != nil {
 		return err
 	}
-	settings := &store{settings: Settings{Version: 1, RateLimit: 100}}
+	db := &database{settings: Settings{Version: 1, RateLimit: 100}}
+	prefix := "config-reload:" + rand.Text() + ":" // each run has a new database, so it needs its own keys
 	var nodes []*node
 	var wires []*wire
 	defer func() {
 		for _, n := range nodes {
-			err = errors.Join(err, n.bus.Close(context.WithoutCancel(ctx)))
+			err = errors.Join(err, n.close())
 		}
 	}()
 	join := func() error {
@@ -39,18 +41,12 @@ func run(ctx context.Context, out io.Writer, transport, address string) (err err
 		if err != nil {
 			return err
 		}
-		n, err := openNode(ctx, fmt.Sprintf("node-%d", len(nodes)), t, settings)
-		if n != nil && n.bus != nil {
-			nodes, wires = append(nodes, n), append(wires, w)
+		name := fmt.Sprintf("node-%d", len(nodes))
+		n, err := openNode(ctx, nodeOptions{name: name, redis: redis, prefix: prefix, transport: t, load: db.load})
+		if err != nil {
+			return err
 		}
-		return err
-	}
-	awaitAll := func(which []*node, version int64) error {
-		for _, n := range which {
-			if err := n.await(ctx, version); err != nil {
-				return err
-			}
-		}
+		nodes, wires = append(nodes, n), append(wires, w)
 		return nil
 	}
 
@@ -60,35 +56,36 @@ func run(ctx context.Context, out io.Writer, transport, address string) (err err
 			return err
 		}
 	}
-	fmt.Fprintf(out, "three nodes begin with version %d\n", settings.read().Version)
+	fmt.Fprintf(out, "three nodes begin with version %d\n", nodes[0].settings.Load().Version)
 
 	began := time.Now()
-	now, err := nodes[0].change(ctx, func(s *Settings) { s.RateLimit = 50 })
-	if err == nil {
-		err = awaitAll(nodes, now.Version)
-	}
-	if err != nil {
+	now := db.commit(func(s *Settings) { s.RateLimit = 50 })
+	if err := nodes[0].announce(ctx); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "node-0 lowers the rate limit to %d: all have version %d after %v\n", now.RateLimit, now.Version, since(began))
+	if err := awaitSettings(ctx, nodes, now); err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "node-0 lowers the rate limit to %d: all have version %d after %v\n",
+		now.RateLimit, now.Version, since(began))
 
 	if err := rollCall(ctx, out, nodes[0], len(nodes)); err != nil {
 		return err
 	}
 
 	wires[2].cut()
-	now, err = nodes[1].change(ctx, func(s *Settings) { s.Maintenance = true })
-	if err == nil {
-		err = awaitAll(nodes[:2], now.Version)
-	}
-	if err != nil {
+	now = db.commit(func(s *Settings) { s.Maintenance = true })
+	if err := nodes[1].announce(ctx); err != nil {
 		return err
 	}
-	missed, _, _ := nodes[2].state()
-	fmt.Fprintf(out, "node-2 is cut off; node-1 announces maintenance: node-2 is at version %d, the others at %d\n", missed.Version, now.Version)
+	if err := awaitSettings(ctx, nodes[:2], now); err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "node-2 is cut off; node-1 announces maintenance: node-2 is at version %d, the others at %d\n",
+		nodes[2].settings.Load().Version, now.Version)
 	wires[2].mend()
 	began = time.Now()
-	if err := awaitAll(nodes, now.Version); err != nil {
+	if err := awaitSettings(ctx, nodes, now); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "node-2 is back: it has version %d after %v\n", now.Version, since(began))
@@ -96,35 +93,46 @@ func run(ctx context.Context, out io.Writer, transport, address string) (err err
 	if err := join(); err != nil {
 		return err
 	}
-	if err := awaitAll(nodes, now.Version); err != nil {
+	if err := awaitSettings(ctx, nodes, now); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "node-3 starts, and has version %d\n\n", now.Version)
 
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "node\tversion\tlearnt")
+	fmt.Fprintln(table, "node\tversion\treads of the settings")
 	for _, n := range nodes {
-		state, learnt, _ := n.state()
-		if state != settings.read() {
-			err = errors.Join(err, fmt.Errorf("%s has %+v, and %+v is stored", n.bus.Origin(), state, settings.read()))
-		}
-		fmt.Fprintf(table, "%s\t%d\t%s\n", n.bus.Origin(), state.Version, learnt)
+		fmt.Fprintf(table, "%s\t%d\t%d\n", n.bus.Origin(), n.settings.Load().Version, n.reloads.Load())
 	}
-	return errors.Join(err, table.Flush())
+	return table.Flush()
 }
 
-func since(t time.Time) time.Duration { return time.Since(t).Round(10 * time.Microsecond) }
+func since(t time.Time) time.Duration { return time.Since(t).Round(time.Millisecond) }
 
-// rollCall asks all nodes for their version. Who asks knows from heartbeats who is there, and does not wait for more once it has heard of all.
-func rollCall(ctx context.Context, out io.Writer, asking *node, nodes int) error {
-	look := time.NewTicker(10 * time.Millisecond)
-	defer look.Stop()
-	for len(asking.bus.Presence(rollCallTopic)) < nodes {
+func await(ctx context.Context, condition func() bool) error {
+	for !condition() {
 		select {
-		case <-look.C:
+		case <-time.After(time.Millisecond):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
+	}
+	return nil
+}
+
+func awaitSettings(ctx context.Context, nodes []*node, want Settings) error {
+	for _, n := range nodes {
+		if err := await(ctx, func() bool { return *n.settings.Load() == want }); err != nil {
+			return fmt.Errorf("%s has %+v instead of %+v: %w", n.bus.Origin(), *n.settings.Load(), want, err)
+		}
+	}
+	return nil
+}
+
+// rollCall asks all nodes for their version.
+func rollCall(ctx context.Context, out io.Writer, asking *node, nodes int) error {
+	// Request waits only for known subscribers, and these nodes have just started.
+	if err := await(ctx, func() bool { return len(asking.bus.Presence(rollCallTopic)) >= nodes }); err != nil {
+		return err
 	}
 	replies, err := asking.bus.Request(ctx, broadcast.Message{Topic: rollCallTopic})
 	if err != nil {

@@ -1,11 +1,12 @@
-// Command config-reload shows nodes that follow a configuration. A node that changes the configuration stores it and
-// tells the others. A node that was cut off learns that it may have missed a change, and reads the store again.
+// Command config-reload shows nodes that follow a configuration. A node commits a change, invalidates the cached
+// settings, and publishes "reload". A node that was cut off learns that it may have missed a message, and reloads too.
 //
 //	go run ./config-reload                      over Redis Pub/Sub
 //	go run ./config-reload -transport streams   or sharded
 //
 // It connects to REDIS_ADDR (host:port or a URL), or to a Redis on 127.0.0.1:6379.
-// node.go is what each process of a service would have. The exit code is 0 if all nodes end with the stored version.
+// Copy reloader.go into your service, and adapt node.go.
+// The exit code is 0 if all nodes end with the stored version.
 package main
 
 import (

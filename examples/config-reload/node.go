@@ -2,128 +2,105 @@ package main
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"strconv"
 	"sync"
+	"sync/atomic"
+	"time"
 
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 )
 
-// Settings are what the nodes follow. Each change has a higher Version, so that it does not matter in which order a node hears of two that
-// different nodes made.
-type Settings struct {
-	Version     int64 `json:"version"`
-	RateLimit   int   `json:"rate_limit"`
-	Maintenance bool  `json:"maintenance"`
-}
-
-// A store holds the settings. In a service it is a table or a file that all nodes reach.
-type store struct {
-	mu       sync.Mutex
-	settings Settings
-}
-
-func (s *store) read() Settings {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.settings
-}
-
-func (s *store) change(edit func(*Settings)) Settings {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	edit(&s.settings)
-	s.settings.Version++
-	return s.settings
-}
-
 const (
-	settingsTopic = "settings"
+	settingsKey   = "current"
 	rollCallTopic = "settings-roll-call"
 )
 
-// A node follows the settings.
+type nodeOptions struct {
+	name      string
+	redis     rueidis.ClientOption
+	prefix    string // of the cache's keys
+	transport broadcast.Transport
+	load      func(ctx context.Context, key string) (Settings, error)
+}
+
+// A node follows the settings. Each process of a service has one.
 type node struct {
-	bus   *broadcast.Bus
-	topic *broadcast.Topic[Settings]
-	store *store
+	bus    *broadcast.Bus
+	client *nearcache.Client
+	cache  *nearcache.Cache[Settings]
 
-	mu      sync.Mutex
-	now     Settings
-	learnt  string        // how
-	changed chan struct{} // closed when now changes
+	settings atomic.Pointer[Settings] // what request handlers read
+	reloads  atomic.Int64             // attempts, including the first load
+
+	stopReloading context.CancelFunc
+	reloading     sync.WaitGroup
 }
 
-func openNode(ctx context.Context, name string, transport broadcast.Transport, s *store) (n *node, err error) {
-	n = &node{store: s, changed: make(chan struct{})}
-	n.bus, err = broadcast.New(broadcast.Options{Transport: transport, Origin: name})
+// openNode returns a node that has loaded the settings.
+func openNode(ctx context.Context, options nodeOptions) (*node, error) {
+	bus, err := broadcast.New(broadcast.Options{Transport: options.transport, Origin: options.name})
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, options.transport.Close(ctx))
 	}
-	n.topic, err = broadcast.NewTopic(n.bus, broadcast.TopicOptions[Settings]{Name: settingsTopic})
+	client, err := nearcache.Open(ctx, nearcache.Options{Redis: options.redis, Prefixes: []string{options.prefix}})
 	if err != nil {
-		return n, err
+		return nil, errors.Join(err, bus.Close(ctx))
 	}
-	_, err = n.topic.Subscribe(ctx, broadcast.TopicHandler[Settings]{
-		Value: func(_ context.Context, settings Settings, message broadcast.Message) error {
-			n.apply(settings, "told by "+message.Origin)
-			return nil
-		},
-		Gap: func(_ context.Context, gap broadcast.Gap) {
-			if gap.MustFlush() {
-				n.apply(n.store.read(), "read again: "+gap.Reason.String())
-			}
-		},
-	})
+	lifetime, stop := context.WithCancel(context.Background())
+	n := &node{bus: bus, client: client, stopReloading: stop}
+
+	config := nearcache.Config[Settings]{Name: "settings", Prefix: options.prefix, Load: options.load}
+	if n.cache, err = nearcache.New(client, config); err != nil {
+		return nil, errors.Join(err, n.close())
+	}
+	r, err := newReloader(ctx, bus, n.reload)
 	if err != nil {
-		return n, err
+		return nil, errors.Join(err, n.close())
 	}
-	// Read once it listens, and not before: what changes from now on it is told.
-	n.apply(n.store.read(), "read at its start")
-	_, err = n.bus.Subscribe(ctx, rollCallTopic, broadcast.Handler{
-		Message: func(ctx context.Context, request broadcast.Message) error {
-			settings, _, _ := n.state()
-			return n.bus.Reply(ctx, request, broadcast.Message{Payload: strconv.AppendInt(nil, settings.Version, 10)})
-		},
-	}, broadcast.ReceiveOwn())
-	return n, err
-}
+	n.reloading.Go(func() { r.run(lifetime) })
 
-// apply adopts settings that are newer.
-func (n *node) apply(settings Settings, learnt string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if settings.Version > n.now.Version {
-		n.now, n.learnt = settings, learnt
-		close(n.changed)
-		n.changed = make(chan struct{})
+	_, err = bus.Subscribe(ctx, rollCallTopic, broadcast.Handler{Message: n.answerRollCall}, broadcast.ReceiveOwn())
+	if err != nil {
+		return nil, errors.Join(err, n.close())
 	}
+	return n, nil
 }
 
-func (n *node) state() (now Settings, learnt string, changed <-chan struct{}) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.now, n.learnt, n.changed
-}
-
-// change stores new settings, adopts them and tells the others.
-func (n *node) change(ctx context.Context, edit func(*Settings)) (Settings, error) {
-	settings := n.store.change(edit)
-	n.apply(settings, "its own change")
-	return settings, n.topic.Publish(ctx, settings)
-}
-
-// await returns when the node has the version.
-func (n *node) await(ctx context.Context, version int64) error {
-	for {
-		now, _, changed := n.state()
-		if now.Version >= version {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return fmt.Errorf("%s is still at version %d and not at %d: %w", n.bus.Origin(), now.Version, version, context.Cause(ctx))
-		}
+// reload keeps the old settings if it fails.
+func (n *node) reload(ctx context.Context) error {
+	n.reloads.Add(1)
+	// The message can overtake the invalidation. Without Fresh, L1 would then answer with the old settings.
+	settings, err := n.cache.Get(ctx, settingsKey, nearcache.Fresh())
+	if err != nil {
+		return err
 	}
+	n.settings.Store(&settings)
+	return nil
+}
+
+// announce makes all nodes reload. Call it after the commit, and again if it fails.
+func (n *node) announce(ctx context.Context) error {
+	if err := n.cache.Delete(ctx, settingsKey); err != nil {
+		return err
+	}
+	return n.bus.Publish(ctx, broadcast.Message{Topic: reloadTopic})
+}
+
+func (n *node) answerRollCall(ctx context.Context, request broadcast.Message) error {
+	version := strconv.AppendInt(nil, n.settings.Load().Version, 10)
+	return n.bus.Reply(ctx, request, broadcast.Message{Payload: version})
+}
+
+// close stops the reloader and the handlers before the client that they use.
+func (n *node) close() error {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	n.stopReloading()
+	n.reloading.Wait()
+	busErr := n.bus.Close(ctx)
+	return errors.Join(busErr, n.client.Close(ctx))
 }

@@ -24,7 +24,7 @@ func TestEveryNodeFollows(t *testing.T) {
 			for _, line := range []string{
 				"all have version 2", "roll call: node-0 has 2 node-1 has 2 node-2 has 2, 0 are missing", "node-2 is at version 2, the others at 3",
 				"node-2 is back: it has version 3",
-				"node-3 starts, and has version 3", "read at its start",
+				"node-3 starts, and has version 3", "node-3  3",
 			} {
 				if !strings.Contains(out.String(), line) {
 					t.Errorf("the output lacks %q", line)
