@@ -12,6 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -101,6 +102,14 @@ func TestPromiseNotSeen(t *testing.T) {
 	}
 	if !strings.Contains(output.String(), "\x1b[31mNO") || !strings.Contains(output.String(), "NOPERM") {
 		t.Errorf("the summary does not say what was not seen:\n%s", output.String())
+	}
+}
+
+func TestMessagesNotSeen(t *testing.T) {
+	server := redistest.Start(t, redistest.Config{Users: []string{"demo on >secret ~* &* +@all -publish"}})
+	d := openDemo(t, "redis://demo:secret@"+server.Addr())
+	if _, err := d.messages(t.Context()); !errors.Is(err, broadcast.ErrRejected) {
+		t.Errorf("messages = %v, want ErrRejected", err)
 	}
 }
 
