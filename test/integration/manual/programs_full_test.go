@@ -67,27 +67,33 @@ func programsOf(page, text string) (programs []program) {
 	return programs
 }
 
-// snippetPages are the pages whose Go blocks are no whole programs. Each has a file of its name in testdata.
+// snippetPages are the pages with Go blocks that are not whole programs. Each has a file of its name in testdata.
 var snippetPages = []struct {
 	name    string
 	wrapper string // the function around a block of statements: "init" runs the block, and "_" only compiles it
-}{{"guide", "init"}, {"recipes", "_"}, {"loaders", "_"}, {"adopting", "_"}}
+}{{"guide", "init"}, {"recipes", "_"}, {"loaders", "_"}, {"adopting", "_"}, {"messages", "_"}}
 
 // snippetProgram appends the Go blocks of a page to its file in testdata, which declares the names that they use.
-// A block consists of either declarations or statements.
+// A block consists of either declarations or statements. It may use the page's named files, such as "// reloader.go".
 func snippetProgram(t *testing.T, name, wrapper string) program {
 	t.Helper()
+	sources := make(map[string]string)
 	parts := []string{read(t, "test/integration/manual/testdata/"+name+".go")}
 	for _, block := range fencedBlock.FindAllStringSubmatch(read(t, "docs/"+name+".md"), -1) {
-		switch language, code := block[1], block[2]; {
+		language, code := block[1], block[2]
+		switch head := mainPackage.FindStringSubmatch(code); {
 		case language != "go":
+		case head != nil && head[1] == "": // a program by itself
+		case head != nil:
+			sources[head[1]] = code
 		case strings.HasPrefix(code, "func ") || strings.HasPrefix(code, "type "):
 			parts = append(parts, code)
 		default:
 			parts = append(parts, "func "+wrapper+"() {\n"+code+usesOfVariables(t, code)+"}\n")
 		}
 	}
-	return program{name: name, files: map[string]string{"main.go": strings.Join(parts, "\n")}}
+	sources["main.go"] = strings.Join(parts, "\n")
+	return program{name: name, files: sources}
 }
 
 // usesOfVariables returns a line "_ = x" for each variable that the statements declare outside nested blocks.
@@ -215,7 +221,8 @@ func replay(t *testing.T, folder, binary, console string) {
 		case command == "go mod tidy": // the workspace has all dependencies
 		case command == "go test":
 			goCommand(t, folder, "test", "-vet=off", "-c", "-o", binary+".test")
-			running = start(t, folder, binary+".test")
+			// With several threads, a synctest bubble can crash the race detector: see package virtualtime.
+			running = start(t, folder, binary+".test", "-test.cpu=1")
 		case !runs:
 			t.Fatalf("the test cannot run %q", command)
 		case i+1 < len(lines) && lines[i+1] != "" && !strings.HasPrefix(lines[i+1], "$ "):
