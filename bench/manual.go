@@ -69,13 +69,15 @@ var quotedStrategies = []string{"nearcache", asideName, plainName, "jetcache-go"
 // stalenessAndSpeed quotes the suite writes for its lowest and its highest share of writes, and the time of a hit.
 func (q *quoter) stalenessAndSpeed() string {
 	const fewWrites, manyWrites, away = "0.1 % writes", "10 % writes", ", 1ms away"
+	const withLatency = ", with 1 ms to Redis"
 	rate := func(scenario, name string) string {
 		thousands := math.Round(q.number(q.cell("writes", scenario, name, "reads/s")) / 1000)
 		return measure.Grouped(1000 * thousands)
 	}
 	t := table{{
-		"library", "stale reads, " + manyWrites, "the stalest",
-		"reads/s, " + fewWrites, "the same, 1 ms away", "reads/s, " + manyWrites, "the same, 1 ms away",
+		"library", "stale reads at " + manyWrites, "worst staleness",
+		"reads/s at " + fewWrites, "reads/s at " + fewWrites + withLatency,
+		"reads/s at " + manyWrites, "reads/s at " + manyWrites + withLatency,
 	}}
 	for _, name := range quotedStrategies {
 		t = append(t, []string{
@@ -84,7 +86,8 @@ func (q *quoter) stalenessAndSpeed() string {
 		})
 	}
 	const hit = "\nRedis is on loopback unless a column says otherwise. " +
-		"A hit allocates nothing, and takes %.0f ns: %s as long as otter's with a TTL.\n"
+		"A hit with a string key and no tags allocates nothing, and takes %.0f ns.\n" +
+		"That is %s the time that the in-process cache otter takes for an entry with a TTL.\n"
 	againstOtter := q.result("hit", "hit, against otter's GetIfPresent with TTL")
 	return t.markdown() + fmt.Sprintf(hit, q.number(q.result("hit", "nearcache")), againstOtter)
 }
