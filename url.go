@@ -28,7 +28,8 @@ import (
 //
 // The parameters are username, password and those of rueidis.ParseURL. A misspelling of username, password, master_set,
 // client_name, skip_verify or a timeout is an error. Unknown parameters are ignored, such as pool_size, or DB in place
-// of db.
+// of db. A parameter with a semicolon or an invalid % escape is ignored too, but such a username or password is an
+// error.
 //
 // URLs for go-redis work too. A timeout without a unit is in seconds, 0 is the default, and -1 (no timeout) is an
 // error. With master_name, the credentials before the @ are for the sentinels, and the parameters username and password
@@ -57,6 +58,10 @@ func parseURL(text string) (none rueidis.ClientOption, err error) {
 	u, err := splitURL(text)
 	if err != nil {
 		return none, err
+	}
+	if name := malformedCredential(u.RawQuery); name != "" {
+		return none, fmt.Errorf("the parameter %s is malformed: separate parameters with &, "+
+			"and percent-encode every character of its value except letters and digits, such as ; as %%3B", name)
 	}
 	query := u.Query()
 	if err := translateGoRedis(query); err != nil {
@@ -125,8 +130,9 @@ func splitURL(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	switch {
 	case err != nil && strings.Contains(rest, "@"), err == nil && hasStrayAt(u):
-		return nil, errors.New("check redis://USER:PASSWORD@HOST:PORT, and percent-encode the password: " +
-			"write / ? # % and @ as %2F %3F %23 %25 and %40")
+		return nil, errors.New("check redis://USER:PASSWORD@HOST:PORT, " +
+			"and percent-encode every character of the password except letters and digits: " +
+			"for example, write / ? # % and @ as %2F %3F %23 %25 and %40")
 	case err != nil:
 		return nil, errors.New("write redis://USER:PASSWORD@HOST:PORT/DATABASE, with a number as the port")
 	case scheme == "unix" && u.Path == "":
@@ -151,6 +157,22 @@ func hasStrayAt(u *url.URL) bool {
 		}
 	}
 	return strings.Contains(u.Path+u.Fragment, "@")
+}
+
+// malformedCredential returns "username" or "password" if url.URL.Query would drop that parameter, and otherwise "".
+func malformedCredential(rawQuery string) string {
+	for parameter := range strings.SplitSeq(rawQuery, "&") {
+		if _, err := url.ParseQuery(parameter); err == nil {
+			continue
+		}
+		for part := range strings.SplitSeq(parameter, ";") { // as in db=1;password=secret
+			escaped, _, _ := strings.Cut(part, "=")
+			if name, _ := url.QueryUnescape(escaped); name == "username" || name == "password" {
+				return name
+			}
+		}
+	}
+	return ""
 }
 
 // translateGoRedis rewrites the values that go-redis and rueidis write differently.
