@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/adapter"
@@ -43,7 +44,7 @@ func open(ctx context.Context, rdb redis.UniversalClient, given nearcache.Option
 	switch {
 	case onlyGoRedis && adapter.ReachedRedis(err): // for example, Redis is at its limit of clients
 		options.StartWithoutRedis = true
-		return adapter.Open(ctx, options)
+		return connect(ctx, rdb, options)
 	case onlyGoRedis:
 		return nil, fmt.Errorf("goredis: go-redis reaches Redis, but nearcache does not with the same options: "+
 			"if a hook's DialHook or NewClient changes how it connects, "+
@@ -58,8 +59,42 @@ func openOnce(ctx context.Context, rdb redis.UniversalClient, given nearcache.Op
 	if err != nil {
 		return nil, err
 	}
-	client, err := adapter.Open(ctx, options)
+	client, err := connect(ctx, rdb, options)
 	return client, explain(rdb, err)
+}
+
+// connect opens the nearcache client. Like go-redis, it ignores a Username without a Password. But if Redis denies the
+// default user, connect tries that name, because it may be a user with nopass that is allowed to track keys.
+func connect(ctx context.Context, rdb redis.UniversalClient, options nearcache.Options) (*nearcache.Client, error) {
+	client, err := adapter.Open(ctx, options)
+	if !isDenied(err) || hasCredentials(options.Redis) || loneUsername(rdb) == "" {
+		return client, err
+	}
+	options.Redis.Username = loneUsername(rdb)
+	client, namedErr := adapter.Open(ctx, options)
+	if isDenied(namedErr) {
+		return nil, err
+	}
+	return client, namedErr
+}
+
+func hasCredentials(option rueidis.ClientOption) bool {
+	return option.Username != "" || option.Password != "" || option.AuthCredentialsFn != nil
+}
+
+// loneUsername returns the client's Username if it has no Password, and otherwise "".
+func loneUsername(rdb redis.UniversalClient) string {
+	var username, password string
+	switch rdb := rdb.(type) {
+	case *redis.Client:
+		username, password = rdb.Options().Username, rdb.Options().Password
+	case *redis.ClusterClient:
+		username, password = rdb.Options().Username, rdb.Options().Password
+	}
+	if password != "" {
+		return ""
+	}
+	return username
 }
 
 // openWithRetries retries Open for retryTime while go-redis can reach Redis but nearcache cannot. onlyGoRedis reports
@@ -77,7 +112,7 @@ func openWithRetries(
 	attempt.Redis.Dialer.Timeout = firstTimeout
 	for retries := true; retries; retries = backoff.Wait(ctx) {
 		isLast := !deadline.IsZero() && time.Now().After(deadline)
-		client, err = adapter.Open(ctx, attempt)
+		client, err = connect(ctx, rdb, attempt)
 		onlyGoRedis = errors.Is(err, nearcache.ErrUnavailable) && reachesRedis(ctx, ping)
 		if !onlyGoRedis || isLast {
 			return client, onlyGoRedis && !errors.Is(err, tracking.ErrNotPrimary), err
@@ -133,28 +168,20 @@ func anyNode(ctx context.Context, cluster *redis.ClusterClient) *redis.Client {
 
 // explain adds advice about go-redis's options to an error of Open. It returns nil for nil.
 func explain(rdb redis.UniversalClient, err error) error {
-	onConnect, nameOnly := false, false
+	onConnect := false
 	switch rdb := rdb.(type) {
 	case *redis.Client:
 		if adapter.IsClusterNode(err) { // Options sets ForceSingleClient, so Open rejects a cluster node
 			return partOfCluster(rdb)
 		}
-		o := rdb.Options()
-		onConnect = o.OnConnect != nil
-		nameOnly = o.Username != "" && o.Password == ""
+		onConnect = rdb.Options().OnConnect != nil
 	case *redis.ClusterClient:
-		o := rdb.Options()
-		onConnect = o.OnConnect != nil
-		nameOnly = o.Username != "" && o.Password == ""
+		onConnect = rdb.Options().OnConnect != nil
 	}
 	if onConnect && isDenied(err) {
 		return fmt.Errorf("%w; nearcache does not run OnConnect: if that authenticates, "+
 			"set Username and Password or a CredentialsProvider in the options of go-redis, "+
 			"or Redis.Username and Redis.Password in those of AttachWithOptions", err)
-	}
-	if nameOnly && errors.Is(err, tracking.ErrCredentials) {
-		return fmt.Errorf("%w; go-redis ignores a Username without a Password, but nearcache sends it: "+
-			"if the default user is meant, leave Username out", err)
 	}
 	return err
 }
@@ -186,7 +213,7 @@ func combine(own, given nearcache.Options, dialTimeout time.Duration) nearcache.
 	to.ConnWriteTimeout = cmp.Or(to.ConnWriteTimeout, from.ConnWriteTimeout)
 	remoteTimeout := cmp.Or(given.RemoteTimeout, nearcache.DefaultRemoteTimeout)
 	to.Dialer.Timeout = cmp.Or(to.Dialer.Timeout, max(dialTimeout, 2*remoteTimeout))
-	if to.Username == "" && to.Password == "" && to.AuthCredentialsFn == nil {
+	if !hasCredentials(*to) {
 		to.Username = from.Username
 		to.Password = from.Password
 		to.AuthCredentialsFn = from.AuthCredentialsFn

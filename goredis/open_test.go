@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/auth"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
@@ -195,15 +196,39 @@ func TestAuthenticationInOnConnectIsNamed(t *testing.T) {
 	untilHit(t, attachWithOptions(t, rdb, options), func() { check(t, rdb.Get(ctx, "test:k").Err(), redis.Nil) })
 }
 
-func TestUsernameWithoutPasswordIsNamed(t *testing.T) {
+// nameStream is a streaming provider of a username without a password.
+type nameStream string
+
+func (name nameStream) Subscribe(auth.CredentialsListener) (auth.Credentials, auth.UnsubscribeFunc, error) {
+	return auth.NewBasicCredentials(string(name), ""), func() error { return nil }, nil
+}
+
+func TestUsernameWithoutPasswordIsIgnored(t *testing.T) {
 	t.Parallel()
-	rdb := redis.NewClient(&redis.Options{Addr: redistest.Start(t, redistest.Config{}).Addr(), ReadTimeout: slow, Username: "unused"})
-	defer rdb.Close()
-	check(t, rdb.Ping(t.Context()).Err())
-	_, err := goredis.AttachWithOptions(t.Context(), rdb, nearcache.Options{Prefixes: []string{"test:"}, RemoteTimeout: slow})
-	if err == nil || !strings.Contains(err.Error(), "leave Username out") {
-		t.Errorf("got %v; want an error with the remedy", err)
+	server := redistest.Start(t, redistest.Config{})
+	for name, options := range map[string]*redis.Options{
+		"fixed":    {Username: "unused"},
+		"provider": {CredentialsProvider: func() (string, string) { return "unused", "" }},
+		"provider with a context": {
+			CredentialsProviderContext: func(context.Context) (string, string, error) { return "unused", "", nil },
+		},
+		"provider that streams": {StreamingCredentialsProvider: nameStream("unused")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			options.Addr, options.ReadTimeout = server.Addr(), slow
+			rdb, near := attached(t, options)
+			untilHit(t, near, func() { check(t, rdb.Get(t.Context(), "test:k").Err(), redis.Nil) })
+		})
 	}
+}
+
+func TestUserWithoutPasswordTracksIfTheDefaultUserCannot(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{})
+	server.Do(t, "ACL", "SETUSER", "app", "on", "nopass", "~*", "&*", "+@all")
+	server.Do(t, "ACL", "SETUSER", "default", "-client")
+	rdb, near := attached(t, &redis.Options{Addr: server.Addr(), ReadTimeout: slow, Username: "app"})
+	untilHit(t, near, func() { check(t, rdb.Get(t.Context(), "test:k").Err(), redis.Nil) })
 }
 
 func TestClusterWithItsOwnNewClient(t *testing.T) {

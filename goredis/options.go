@@ -112,10 +112,19 @@ func connectLike(o *redis.Options) rueidis.ClientOption {
 		option.ClientName = "nearcache-" + o.ClientName
 	}
 	if option.AuthCredentialsFn == nil {
-		option.Username = o.Username
-		option.Password = o.Password
+		credentials := credentialsOf(o.Username, o.Password)
+		option.Username = credentials.Username
+		option.Password = credentials.Password
 	}
 	return option
+}
+
+// credentialsOf returns the credentials that go-redis sends. Without a password, it sends none.
+func credentialsOf(username, password string) rueidis.AuthCredentials {
+	if password == "" {
+		return rueidis.AuthCredentials{}
+	}
+	return rueidis.AuthCredentials{Username: username, Password: password}
 }
 
 type rueidisDialer = func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error)
@@ -139,19 +148,18 @@ func credentialsProviderOf(o *redis.Options) func(rueidis.AuthCredentialsContext
 			if err != nil {
 				return rueidis.AuthCredentials{}, err
 			}
-			username, password := current.BasicAuth()
-			refresh := time.Now().Add(credentialsTTL)
-			return rueidis.AuthCredentials{Username: username, Password: password, RefreshAfter: refresh}, unsubscribe()
+			credentials := credentialsOf(current.BasicAuth())
+			credentials.RefreshAfter = time.Now().Add(credentialsTTL)
+			return credentials, unsubscribe()
 		}
 	case o.CredentialsProviderContext != nil:
 		return func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
 			username, password, err := o.CredentialsProviderContext(context.Background())
-			return rueidis.AuthCredentials{Username: username, Password: password}, err
+			return credentialsOf(username, password), err
 		}
 	case o.CredentialsProvider != nil:
 		return func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
-			username, password := o.CredentialsProvider()
-			return rueidis.AuthCredentials{Username: username, Password: password}, nil
+			return credentialsOf(o.CredentialsProvider()), nil
 		}
 	}
 	return nil
