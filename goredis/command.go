@@ -119,7 +119,9 @@ func (s *scope) addEffects(e *adapter.Effects, cmd redis.Cmder) {
 				text = string(arg)
 			}
 		default:
-			mayBeKeyOrCount := i == 1 || i == 2 && len(s.unordered) > 0
+			count, isInt := arg.(int)
+			mayBeCount := isInt && count < len(cmd.Args()) || len(s.unordered) > 0
+			mayBeKeyOrCount := i == 1 || i == 2 && mayBeCount
 			if mayBeKeyOrCount {
 				text, _ = textOf(arg)
 			}

@@ -111,8 +111,8 @@ func (c *chain) after(cmds []redis.Cmder, e *adapter.Effects) {
 		return
 	}
 	if c.ring != nil {
-		c.ring.synchronize()
+		c.ring.synchronize(e.Cause())
 	} else {
-		c.registration.synchronizeSiblings()
+		c.registration.synchronizeSiblings(e.Cause())
 	}
 }

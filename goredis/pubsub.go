@@ -18,7 +18,7 @@ type subscriber interface {
 
 func (a *attachment) noteMessage(channel string) {
 	if !a.closed.Load() && !adapter.UnderOneOf(channel, a.unordered) {
-		a.registration.synchronize()
+		a.registration.synchronize(a.cache.MessageCause(channel))
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/adapter"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -129,7 +130,7 @@ func (r *ring) add(shard *redis.Client) {
 	}
 	m := newMember(r.ctx, r, shard)
 	r.members[shard] = m
-	r.synchronize() // later reads must see the writes before a lock that was taken here without the hook
+	r.synchronize(adapter.Cause{}) // later reads must see the writes before a lock that was taken here without the hook
 	r.publish()
 	if r.started {
 		r.working.Go(m.run)
@@ -254,9 +255,9 @@ func (r *ring) prefixes() []string {
 }
 
 // synchronize makes later reads on all servers see all earlier writes. It is called after a lock on any one server.
-func (r *ring) synchronize() {
+func (r *ring) synchronize(cause adapter.Cause) {
 	for _, c := range *r.cached.Load() {
-		c.registration.synchronize()
+		c.registration.synchronize(cause)
 	}
 }
 

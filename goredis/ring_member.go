@@ -169,6 +169,6 @@ func (m *member) report(ctx context.Context, cmds ...redis.Cmder) {
 		opened.registration.evictFromSiblings(cmds, nil)
 	}
 	if e.Synchronizes() {
-		m.ring.synchronize()
+		m.ring.synchronize(e.Cause())
 	}
 }

@@ -108,12 +108,14 @@ func (r *registration) evictFromSiblings(cmds []redis.Cmder, t *adapter.Transact
 }
 
 // synchronize makes later reads see all earlier writes, in this cache and in the other caches of the same Redis.
-func (r *registration) synchronize() {
-	r.cache.Synchronize()
-	r.synchronizeSiblings()
+func (r *registration) synchronize(cause adapter.Cause) {
+	r.cache.SynchronizeFor(cause)
+	r.synchronizeSiblings(cause)
 }
 
-func (r *registration) synchronizeSiblings() { r.forEachSibling(adapter.Cache.Synchronize) }
+func (r *registration) synchronizeSiblings(cause adapter.Cause) {
+	r.forEachSibling(func(sibling adapter.Cache) { sibling.SynchronizeFor(cause) })
+}
 
 // forEachSibling calls visit for the other open caches of the same Redis server.
 func (r *registration) forEachSibling(visit func(adapter.Cache)) {

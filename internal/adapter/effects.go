@@ -65,7 +65,19 @@ func (c Cache) After(e *Effects) { c.client.After(&e.effects) }
 func (c Cache) Evict(e *Effects) { c.client.Evict(&e.effects) }
 
 // Synchronize makes later reads see every write that Redis has executed so far, unless Options.UnorderedReads is set.
-func (c Cache) Synchronize() { c.client.Synchronize() }
+func (c Cache) Synchronize() { c.SynchronizeFor(Cause{}) }
+
+// SynchronizeFor is Synchronize with a cause, which the warning about lost hits names.
+func (c Cache) SynchronizeFor(cause Cause) { c.client.Synchronize(cause.cause) }
+
+// A Cause is a command or a message that orders later reads. The zero value is an unknown cause.
+type Cause struct{ cause dropin.Cause }
+
+// Cause says why the commands synchronize, if they do.
+func (e *Effects) Cause() Cause { return Cause{e.effects.Cause()} }
+
+// MessageCause returns the Cause for a Pub/Sub message. The channel is "" if it is unknown.
+func (c Cache) MessageCause(channel string) Cause { return Cause{c.client.MessageCause(channel)} }
 
 // A Transaction collects the effects of the commands that are queued after MULTI on one connection, because Redis runs
 // them only at EXEC. The zero value is outside a transaction.

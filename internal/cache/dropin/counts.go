@@ -2,6 +2,7 @@ package dropin
 
 import (
 	"context"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 
@@ -72,10 +73,9 @@ func (c *Cache) Counts() Counts {
 // barrierStats detects when locks and other synchronizing commands cost most hits. After such a command, reads go to
 // Redis until L1 has caught up. barrierStats compares the number of those reads with the hits.
 type barrierStats struct {
-	barriers atomic.Uint64
-
 	mu       sync.Mutex
 	last     readTotals // at the last comparison
+	causes   causeTally // since then
 	reported bool
 }
 
@@ -85,8 +85,18 @@ type readTotals struct{ hits, behindBarrier int64 }
 // of reads does not cause a warning.
 const barriersPerComparison = 128
 
-// count counts a synchronizing command, and reports whether a comparison is due.
-func (b *barrierStats) count() (due bool) { return b.barriers.Add(1)%barriersPerComparison == 0 }
+// count counts a synchronizing command. If a comparison is due, it returns the causes since the last one.
+func (b *barrierStats) count(cause Cause) (causes causeTally, due bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.causes.add(cause)
+	if b.causes.total < barriersPerComparison {
+		return causeTally{}, false
+	}
+	causes = b.causes
+	b.causes = causeTally{}
+	return causes, true
+}
 
 // compare takes the current totals. It reports true, only once, if locks and the like have sent more reads to Redis
 // than L1 has answered since the last comparison. A few such reads are not enough.
@@ -101,16 +111,17 @@ func (b *barrierStats) compare(now readTotals) (warns bool) {
 }
 
 // countBarrier counts a synchronizing command, such as a lock. It warns once if such commands send most reads to Redis.
-func (c *Cache) countBarrier() {
-	due := c.barrierStats.count()
+func (c *Cache) countBarrier(cause Cause) {
+	causes, due := c.barrierStats.count(cause)
 	if !due {
 		return
 	}
 	warns := c.barrierStats.compare(readTotals{int64(c.Counts().Hits), int64(c.counts.behindBarrier.Load())})
 	if warns {
-		c.Logger().WarnContext(usercode.Advice(context.Background()),
+		c.Logger().LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
 			"nearcache: ordering takes most hits: reads right after a lock, pop, script, transaction or message "+
 				"go to Redis: if no read depends on such a command, as with a rate limiter, "+
-				"add the prefix of its keys or channel to Options.UnorderedPrefixes")
+				"add the prefix of its keys or channel to Options.UnorderedPrefixes",
+			causes.attributes()...)
 	}
 }

@@ -19,6 +19,9 @@ type Effects struct {
 	written, read []string      // keys under the prefixes
 	traits        cmdinfo.Trait // the union over all commands
 	order         ordering      // the union over all commands
+
+	cause     Cause     // of the commands with the flag orders
+	notExempt prefixSet // of all commands, because any of them makes EXEC synchronize
 }
 
 // An ordering is a set of flags that decide whether later reads must see all writes that preceded a command.
@@ -43,7 +46,13 @@ func (e *Effects) add(parts, prefixes, exemptions []string, knownReadOnly bool) 
 	}
 	command := cmdinfo.Describe(parts)
 	e.traits |= command.Traits
-	e.order |= orderOf(command, parts, exemptions)
+	order := orderOf(command, parts, exemptions)
+	e.order |= order
+	keyPrefixes := prefixesOf(command, parts, prefixes, exemptions)
+	e.notExempt.merge(keyPrefixes)
+	if order&orders != 0 {
+		e.cause.merge(Cause{command: command.Name, prefixes: keyPrefixes})
+	}
 	if command.Is(cmdinfo.NoKeys) {
 		return
 	}
@@ -90,6 +99,8 @@ func (e *Effects) merge(other Effects) {
 	e.read = append(e.read, other.read...)
 	e.traits |= other.traits
 	e.order |= other.order
+	e.cause.merge(other.cause)
+	e.notExempt.merge(other.notExempt)
 }
 
 // Keys returns the keys under the prefixes that the commands name. The slice may be shared.
@@ -113,6 +124,14 @@ func (e *Effects) ReadsValues() bool { return e.ReadsCachedKeys() || e.traits&cm
 func (e *Effects) Synchronizes() bool {
 	allExempt := e.order&(exempt|notExempt) == exempt
 	return e.order&orders != 0 || e.order&commits != 0 && !allExempt
+}
+
+// Cause says why the commands synchronize, if they do.
+func (e *Effects) Cause() Cause {
+	if e.order&commits != 0 {
+		return Cause{command: "EXEC", prefixes: e.notExempt}
+	}
+	return e.cause
 }
 
 // Opaque reports whether the commands can change the reply to a later read in the same pipeline, whatever its key.
@@ -168,7 +187,7 @@ func (c *Cache) After(e *Effects) {
 		c.observe(key)
 	}
 	if e.Synchronizes() {
-		c.Synchronize()
+		c.Synchronize(e.Cause())
 	}
 }
 

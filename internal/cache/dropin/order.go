@@ -135,12 +135,12 @@ func (o *keyOrder) setLatest(arrived *atomic.Int64, a arrival) {
 func (c *Cache) Stamp() int64 { return c.clock.stamp() }
 
 // Synchronize makes later reads see every write that Redis has executed so far, unless Config.Unordered is set.
-func (c *Cache) Synchronize() {
+func (c *Cache) Synchronize(cause Cause) {
 	if c.config.Unordered {
 		return
 	}
 	c.clock.raiseBarrier()
-	c.countBarrier()
+	c.countBarrier(cause)
 }
 
 // observe records that Redis has answered a read of a key without L1. That reply may reveal a write, so the key's

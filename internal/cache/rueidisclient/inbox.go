@@ -61,7 +61,7 @@ func (in *inbox) drain(handle func(rueidis.PubSubMessage)) {
 		synchronized := false
 		for _, message := range batch {
 			if !synchronized && !lists.UnderOneOf(message.Channel, in.replies.Exempt()) {
-				in.replies.Synchronize()
+				in.replies.Synchronize(in.replies.MessageCause(message.Channel))
 				synchronized = true
 			}
 			handle(message)

@@ -176,6 +176,9 @@ func TestRueidisHitsAfterAScript(t *testing.T) {
 			if hits < c.leastHits*requests || hits > c.mostHits*requests {
 				t.Errorf("%d of %d reads were hits", hits, c.reads*requests)
 			}
+			if c.log > 0 && !strings.Contains(logs.String(), "commands=[EVALSHA] prefixes=[rate:]") {
+				t.Errorf("the log does not name the cause: %s", logs.String())
+			}
 			if n := strings.Count(logs.String(), "Options.UnorderedPrefixes"); n != c.log {
 				t.Errorf("the remedy was logged %d times", n)
 			}
