@@ -9,11 +9,12 @@
 // [NewClient] returns a client without any Redis, for tests of loaders. Its Set only makes the next read load.
 // [NewClientOn] connects several such clients, which then announce their writes to each other.
 //
-// Neither kind of client uses the network, so both also run inside a testing/synctest bubble. There a TTL passes at
-// once, and synctest.Wait returns when every invalidation has been applied.
+// Neither kind of client uses the network, so both also run inside a testing/synctest bubble. There synctest.Wait
+// returns when every invalidation has been applied. The client's timers still run, so an hour of virtual time costs
+// about half a second. Test with short TTLs.
 //
-// With either kind of client, the test fails if a reader modifies a shared value and the item is read again: see
-// nearcache.Config.Clone.
+// With either kind of client, the test fails if a reader modifies a shared value, and the item is read again before it
+// is written or deleted: see nearcache.Config.Clone.
 //
 // # With faults
 //

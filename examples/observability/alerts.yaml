@@ -182,8 +182,8 @@ groups:
           description: >-
             Readers get the loader's error or, with Config.FailSafe, the last good value.
           action: >-
-            Check the source. timeout means that Config.LoadTimeout has passed. If no caller gets the error, the log has
-            it under "nearcache: a loader failed". Otherwise see the log of your program.
+            Check the source. timeout means Config.LoadTimeout, or a timeout inside your loader. If no caller gets the error,
+            the log has it under "nearcache: a loader failed". Otherwise see the log of your program.
 
       - alert: NearcacheFailSafeServing
         expr: >-
@@ -248,7 +248,7 @@ groups:
           description: The cache has no loader, and nobody writes under its prefix. Its readers are told that there is no such item.
           action: >-
             Compare Config.Prefix with the keys that the writers use (redis-cli --scan --pattern 'prefix*'): one of the two is misspelt, or the writer
-            does not run. The log has no line for this.
+            does not run. A node that has never found or written an item logs "nearcache: a cache has no loader" once, at level INFO.
 
       - alert: NearcacheInvalidationsWait
         expr: >-
