@@ -3,11 +3,14 @@ package read_test
 import (
 	"context"
 	"errors"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -102,5 +105,66 @@ func TestTwoLoadersThatWaitForEachOther(t *testing.T) {
 	}()
 	if err := Receive(t, "both loads end", ended); !errors.Is(err, nearcache.ErrLoadCycle) {
 		t.Errorf("%v", err)
+	}
+}
+
+// Each row is the parent of the previous one, and the last row's parent is the first. The loaders must come to rest,
+// even while the read still waits for another key.
+func TestLoadCycleEndsWithItsRead(t *testing.T) {
+	for name, test := range map[string]struct {
+		rows, slots int
+		hides       bool
+	}{
+		"its own parent":     {rows: 1},
+		"three rows":         {rows: 3},
+		"MaxConcurrentLoads": {rows: 3, slots: 2},
+		"an unwrapped error": {rows: 1, hides: true},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			var cache *nearcache.Cache[string]
+			var queries atomic.Int64
+			load := func(ctx context.Context, key string) (string, error) {
+				row, err := strconv.Atoi(key)
+				if err != nil {
+					return key, background.Pause(ctx, time.Second)
+				}
+				queries.Add(1)
+				time.Sleep(10 * time.Millisecond)
+				path, err := cache.Get(ctx, strconv.Itoa((row+1)%test.rows))
+				if test.hides && err != nil {
+					err = errors.New(err.Error())
+				}
+				return path, err
+			}
+			config := nearcache.Config[string]{Load: load, MaxConcurrentLoads: test.slots}
+			cache = NewCache(t, Open(t, OptionsFor(StartRedis(t))), config)
+			_, err := cache.GetMany(t.Context(), []string{"0", "slow"})
+			Mentions(t, err, nearcache.ErrLoadCycle.Error())
+			time.Sleep(5 * time.Second)
+			if n := queries.Load(); n != int64(test.rows) {
+				t.Errorf("%d rows took %d queries", test.rows, n)
+			}
+		})
+	}
+}
+
+func TestSlowInnerItemOutlivesItsOuterLoad(t *testing.T) {
+	for name, leased := range map[string]bool{"at once": false, "after a lease": true} {
+		RunVirtual(t, name, func(t *testing.T) {
+			var source slowSource
+			server := StartRedis(t)
+			cache := StringCache(t, Open(t, OptionsFor(server)), source.load)
+			if leased {
+				server.Do(t, "SET", Prefix+"inner", l2.NewWriteMarker(""), "PX", "20")
+			}
+			_, err := cache.GetFunc(t.Context(), "outer", func(ctx context.Context, _ string) (string, error) {
+				ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+				defer cancel()
+				return cache.Get(ctx, "inner")
+			})
+			Mentions(t, err, "deadline")
+			time.Sleep(time.Second)
+			source.wantNoLoads(t, func() { Want(t, cache, "inner", "inner") })
+		})
 	}
 }
