@@ -144,7 +144,7 @@ type Config[V any] struct {
 
 	// Entry derives an item's TTLs from its value, in place of TTL and LocalTTL. It is called after a load and a Set,
 	// and on each node that reads the item from Redis, from many goroutines. It must return the same for the same
-	// value, and must not block. Default nil.
+	// value, and must not block. For a TTL that only the loader knows, see [LimitTTL]. Default nil.
 	Entry func(key string, value V) EntryOptions
 
 	// Jitter shortens each TTL in Redis by a random share, so that items stored together do not expire together. With

@@ -1163,3 +1163,29 @@ func ExampleTrackingPolicy_requireBus() {
 	// Output:
 	// 1s <nil>
 }
+
+func ExampleLimitTTL() {
+	ctx := context.Background()
+	client, prefix := connect(ctx)
+	defer client.Close(ctx)
+
+	maxAge := map[string]time.Duration{"/news": time.Minute, "/clock": 0} // as an upstream's responses would say
+	pages := must(nearcache.New(client, nearcache.Config[string]{
+		Name:   "pages",
+		Prefix: prefix,
+		TTL:    time.Hour, // the longest TTL that the upstream can get
+		Load: func(ctx context.Context, path string) (string, error) {
+			fmt.Println("load", path)
+			nearcache.LimitTTL(ctx, path, maxAge[path])
+			return "a page", nil
+		},
+	}))
+
+	for _, path := range []string{"/news", "/news", "/clock", "/clock"} {
+		must(pages.Get(ctx, path))
+	}
+	// Output:
+	// load /news
+	// load /clock
+	// load /clock
+}

@@ -195,7 +195,7 @@ func (h *history) deletedWhileFull(cache int, from, to time.Duration) bool {
 // lastGood returns the first read that gave the node of r a last good value of the item, if nothing can have removed that value since.
 func (h *history) lastGood(r *read) *read {
 	t := h.items[r.item]
-	if h.config.FailSafe.MaxAge <= r.ended.at || !h.fits(r.item) || h.touched(r.item) || h.affected(everyNode, 0, r.ended.at, with(wideWrites, flushNode, reopenCache)...) {
+	if h.config.FailSafe.MaxAge <= r.ended.at || !h.cacheable(r.item) || h.touched(r.item) || h.affected(everyNode, 0, r.ended.at, with(wideWrites, flushNode, reopenCache)...) {
 		return nil
 	}
 	// With a source nobody may have written the item. Without one, it was written once and Redis still holds it.

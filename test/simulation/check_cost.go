@@ -533,7 +533,7 @@ func checkHit(h *history, r *read) string {
 	single := func(r *read) bool {
 		return r.ordinary() && r.keys == 0 && r.err == nil && r.took() > 0 && !h.mayBeStale(r)
 	}
-	if !single(r) || !h.redis || h.degraded() || !h.fits(r.item) || h.touched(r.item) || !r.found && h.config.NegativeTTL == 0 {
+	if !single(r) || !h.redis || h.degraded() || !h.cacheable(r.item) || h.touched(r.item) || !r.found && h.config.NegativeTTL == 0 {
 		return ""
 	}
 	var warmup, fetch *read // the first read of a Tagged creates the generations, and the second one keeps them

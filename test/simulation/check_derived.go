@@ -256,5 +256,5 @@ func (h *history) lasts(r *read, first *computation, until time.Duration) bool {
 	}
 	_, longest := h.ttl()
 	due := h.heldUntil(r) - time.Duration(h.config.RefreshAhead*float64(longest)) // a derived value ends when a refresh of an input is due
-	return !reloaded && h.fits(r.item) && until < min(from+ttl-h.margin(), due)
+	return !reloaded && h.cacheable(r.item) && until < min(from+ttl-h.margin(), due)
 }

@@ -31,6 +31,8 @@ func checkDiscarded(h *history, r *read) string {
 	case h.waitedFor(r, l):
 	case l.staleInput:
 		return "its loader had read a stale value"
+	case h.forbidsStoring(r.item):
+		return "its loader had called LimitTTL with 0"
 	case h.redis && !h.fits(r.item) && !h.mayBeStale(r): // FailSafe keeps large values
 		return "it is longer than MaxValueBytes"
 	case missed != nil && h.knowsOfLag(r, l, missed):

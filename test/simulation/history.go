@@ -255,10 +255,13 @@ func (h *history) storable(l *load, i item) bool {
 	if !l.rows[i].exists {
 		return h.config.NegativeTTL > 0 && !h.unmarked(l.node)
 	}
-	return h.fits(i)
+	return h.cacheable(i)
 }
 
 func (h *history) fits(i item) bool { return h.config.MaxValueBytes == 0 || i.key != largeKey }
+
+// cacheable reports whether a loaded value of the item is stored.
+func (h *history) cacheable(i item) bool { return h.fits(i) && !h.forbidsStoring(i) }
 
 // shared reports whether the load is one that readers share. The others serve one reader who stores nothing.
 func (l *load) shared() bool { return l.caller == nil || l.caller.stores() }

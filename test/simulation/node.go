@@ -138,6 +138,9 @@ func (w *world) openCache(n *node, index int) (err error) {
 	config := w.config
 	config.Name, config.Prefix = cacheNames[index], prefixOf(index)
 	config.NoMarkers = config.NoMarkers && (!w.redis || w.unmarked(n.id))
+	if w.limitsTTL {
+		w.lengthenTTLs(&config)
+	}
 	if w.load {
 		config.Load = w.loader(n.id, index)
 	}

@@ -34,6 +34,7 @@ type settings struct {
 	writeThrough            bool
 	uneven                  bool // every second query takes three times as long, so later ones overtake it
 	usesTransaction         bool // the loader looks up its reader's transaction
+	limitsTTL               bool // only LimitTTL gives loaded results their TTLs: see limit_ttl.go
 	sessions                bool
 	mixedMarkers            bool // only every second node has Config.NoMarkers
 
@@ -225,6 +226,7 @@ var dimensions = []dimension{
 		{"mirror with StaleLimit", 1, func(s *settings) { withMirror(s); s.mirrorStaleLimit = 2 * s.options.MaxStaleness }},
 	},
 	toggle("failover", 8, func(s *settings) { s.losesWrites = s.redis }),
+	toggle("LimitTTL", 4, func(s *settings) { s.limitsTTL = s.config.Entry == nil }),
 }
 
 // conflicts are the combinations that the documentation rules out: no option of the first list goes with one of the second.

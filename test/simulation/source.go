@@ -123,6 +123,9 @@ func (w *world) loadRows(ctx context.Context, node, cache int, keys []string) (m
 	}
 	values := make(map[string]value, len(keys))
 	for i, r := range l.rows {
+		if w.limitsTTL {
+			nearcache.LimitTTL(ctx, i.key, w.ttlLimit(i, r))
+		}
 		if r.exists {
 			values[strconv.Itoa(i.key)] = newValue(i.key, r.version, id)
 		}

@@ -17,6 +17,8 @@ const (
 	OtherKeys                             // LoadMany returns none of the requested keys, but others
 	UndeclaredAbsence                     // a loader returns sql.ErrNoRows, and Config.NotFound is nil
 	UnitlessTTL                           // Config.Entry returns For(300)
+	UnitlessLimit                         // LimitTTL gets 300
+	UnrequestedLimit                      // LimitTTL gets a key that the loader was not asked for
 	ShorteningTouch                       // Touch replaces a longer TTL with Config.TTL
 	PatternTag                            // InvalidateTag gets "tenant:*"
 	DoubledPrefix                         // a write gets "user:42" in place of "42"

@@ -34,6 +34,9 @@ var faults = []fault{
 		"result.ok = err == nil && a.stale == nil", "OLD || PLANTED && err == nil"},
 	{"a degraded L1 answers Fresh", pipeline + "local.go",
 		"!pl.Bounded && (!pl.Nested", "(PLANTED || !pl.Bounded) && (!pl.Nested"},
+	{"LimitTTL does not shorten a TTL", "internal/cache/expiry/limits.go", "if l.isSet", "OLD && !PLANTED"},
+	{"LimitTTL does not prevent storing", "internal/cache/expiry/limits.go",
+		"if l.Forbids() {", "OLD\nif PLANTED { return e }"},
 
 	// The contract of loads, by its lines.
 	{"contract 1: a slow node sends no keepalive", pipeline + "load.go",
