@@ -111,6 +111,29 @@ func TestNotFoundIsNoFailure(t *testing.T) {
 	}
 }
 
+func TestAdvisedLimitsReachOnlyTheLibrary(t *testing.T) {
+	library := fleet.Library(nearcache.Options{})
+	for _, test := range []struct {
+		name     string
+		side     fleet.Side
+		advised  service.LoadLimits
+		finished int // queries
+	}{
+		{"defaults", library, service.LoadLimits{}, 2},
+		{"MaxOrphanedLoads", library, service.LoadLimits{MaxOrphanedLoads: 3}, 3},
+		{"MaxConcurrentLoads", library, service.LoadLimits{MaxConcurrentLoads: 2}, 1},
+		{"cache-aside", fleet.CacheAside, service.LoadLimits{MaxConcurrentLoads: 1}, 3},
+	} {
+		s := threeReads()
+		s.Source.Load, s.Advised = time.Second, test.advised
+		s.Event.At = 2 * time.Second // keeps the node open until its loads have ended
+		got := run(t, s, test.side).Tally(0, time.Second)
+		if got.Queries-got.Cancelled != test.finished {
+			t.Errorf("%s: got %+v, want %d finished queries", test.name, got, test.finished)
+		}
+	}
+}
+
 type leftOpen struct{ fleet.Cache }
 
 func (leftOpen) Close() {}
