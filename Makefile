@@ -107,9 +107,10 @@ drills:
 ## AGAINST (commits, cache-aside and per-request, with commas), SUBJECT (a commit in place of the tree),
 ## DEFAULTS=1 (the default limits of loads in place of the advised ones)
 loads:
-	@releases=$$(scripts/releases) && GOFLAGS="$$(scripts/goflags)" GOGC=400 go run ./test/loads $(if $(filter 1,$(DEFAULTS)),-defaults) \
+	@releases=$$(scripts/releases) && sides="$$(echo "$$releases" | tail -n 2 | tr '\n' ,)cache-aside,per-request" && \
+		GOFLAGS="$$(scripts/goflags)" GOGC=400 go run ./test/loads $(if $(filter 1,$(DEFAULTS)),-defaults) \
 		-seed $(or $(SEED),1) -seeds $(or $(SEEDS),$(if $(SEED),1,500)) -subject '$(or $(SUBJECT),tree)' \
-		-against "$(or $(AGAINST),$$(echo "$$releases" | tail -n 2 | tr '\n' ,)cache-aside,per-request)"
+		-against "$(or $(AGAINST),$$sides)"
 
 ## test the bus under every fault of every transport, with a large fleet
 ## NODES (default 100); TESTFLAGS go to go test
