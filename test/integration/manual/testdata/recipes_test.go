@@ -1,0 +1,206 @@
+// TestRecipes runs these tests beside recipes.go and the Go blocks of docs/recipes.md.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+	"github.com/go-nearcache/nearcache/nearcachetest"
+)
+
+var errDown = errors.New("the source is down")
+
+func must[V any](value V, err error) V {
+	check(err)
+	return value
+}
+
+// connect sets the page's variable client to a new node.
+func connect(t *testing.T, redis *nearcachetest.Redis) {
+	client = redis.NewClient(t, nearcache.Options{Prefixes: []string{"user:", "tenant:", "page:", "jwks:"}})
+}
+
+// A source gives the same answer for every key, and counts its calls.
+type source[V any] struct {
+	mu    sync.Mutex
+	value V
+	err   error
+	calls int
+}
+
+func (s *source[V]) set(value V, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.value, s.err = value, err
+}
+
+func (s *source[V]) load(context.Context, string) (V, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.calls++
+	return s.value, s.err
+}
+
+func (s *source[V]) wantCalls(t *testing.T, want int) {
+	t.Helper()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.calls != want {
+		t.Errorf("the source had %d calls, want %d", s.calls, want)
+	}
+}
+
+func TestMaxAge(t *testing.T) {
+	for _, c := range []struct {
+		directives []string
+		age        string
+		ttl        time.Duration
+	}{
+		{nil, "", 10 * time.Second},
+		{[]string{"max-age=3600"}, "", 10 * time.Second},
+		{[]string{`public, Max-Age="5"`}, "", 5 * time.Second},
+		{[]string{"max-age=8", "s-maxage=5"}, "2", 3 * time.Second},
+		{[]string{"max-age=5"}, "-3", 5 * time.Second},
+		{[]string{"max-age=5"}, "9", 0},
+		{[]string{"max-age=soon"}, "", 0},
+		{[]string{"no-store"}, "", 0},
+		{[]string{"no-cache"}, "", 0},
+		{[]string{"private, max-age=5"}, "", 0},
+	} {
+		t.Run(fmt.Sprint(c), func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
+				connect(t, nearcachetest.NewRedis(t))
+				var upstream source[string]
+				pages := must(nearcache.New(client, nearcache.Config[string]{
+					Name: "pages", Prefix: "page:", TTL: 10 * time.Second,
+					Load: func(ctx context.Context, key string) (string, error) {
+						obeyMaxAge(ctx, key, http.Header{"Cache-Control": c.directives, "Age": {c.age}})
+						return upstream.load(ctx, key)
+					},
+				}))
+				const margin = 100 * time.Millisecond
+				must(pages.Get(ctx, "/"))
+				if c.ttl > 0 {
+					time.Sleep(c.ttl - margin)
+					must(pages.Get(ctx, "/"))
+					upstream.wantCalls(t, 1)
+				}
+				time.Sleep(2 * margin)
+				must(pages.Get(ctx, "/"))
+				upstream.wantCalls(t, 2)
+			})
+		})
+	}
+}
+
+func TestReload(t *testing.T) {
+	for _, failSafe := range []nearcache.FailSafe{{}, {MaxAge: time.Hour}} {
+		virtualtime.Test(t, func(t *testing.T) {
+			connect(t, nearcachetest.NewRedis(t))
+			var database source[User]
+			users = must(nearcache.New(client, nearcache.Config[User]{
+				Name: "users", Prefix: "user:", Load: database.load, NegativeTTL: time.Minute, FailSafe: failSafe,
+			}))
+			for _, step := range []struct {
+				row, read        string
+				loadErr, readErr error
+			}{
+				{row: "Ada", read: "Ada"},
+				{loadErr: errDown, read: "Ada"},
+				{row: "Grace", read: "Grace"},
+				{loadErr: nearcache.ErrNotFound, readErr: nearcache.ErrNotFound},
+				{row: "Edith", read: "Edith"},
+			} {
+				database.set(User{Name: step.row}, step.loadErr)
+				if user, err := reload(ctx, "42"); user.Name != step.row || !errors.Is(err, step.loadErr) {
+					t.Errorf("%+v: reload returned %q, %v", step, user.Name, err)
+				}
+				if user, err := users.Get(ctx, "42"); user.Name != step.read || !errors.Is(err, step.readErr) {
+					t.Errorf("%+v: Get returned %q, %v", step, user.Name, err)
+				}
+			}
+		})
+	}
+}
+
+func TestSigningKeys(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		redis := nearcachetest.NewRedis(t)
+		var issuer source[KeySet]
+		var nodes [2]SigningKeys
+		for i := range nodes {
+			connect(t, redis)
+			nodes[i] = must(newSigningKeys(issuer.load))
+		}
+		later := func(set KeySet, err error) {
+			time.Sleep(11 * time.Second)
+			issuer.set(set, err)
+		}
+		requests := func(id, want string, totalCalls int) {
+			t.Helper()
+			for i := range 20 {
+				if key, err := nodes[i%2].Key(ctx, "issuer", id); string(key) != want || (err != nil) != (want == "") {
+					t.Fatalf("the key %s is %q, %v; want %q", id, key, err, want)
+				}
+				synctest.Wait()
+			}
+			issuer.wantCalls(t, totalCalls)
+		}
+		issuer.set(nil, errDown)
+		requests("1", "", 1)
+		later(KeySet{"1": []byte("old")}, nil)
+		requests("1", "old", 2)
+		later(nil, errDown)
+		requests("1", "old", 2)
+		requests("unknown", "", 3)
+		requests("1", "old", 3)
+		later(KeySet{"2": []byte("new")}, nil)
+		requests("2", "new", 4)
+		requests("1", "", 4)
+	})
+}
+
+func TestDirectory(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		connect(t, nearcachetest.NewRedis(t))
+		var owner source[string]
+		var rows source[User]
+		tenants := must(nearcache.New(client, nearcache.Config[string]{Name: "tenants", Prefix: "tenant:", Load: owner.load}))
+		config := nearcache.Config[User]{Name: "members", Prefix: "user:", Load: rows.load}
+		tagged := must(nearcache.NewTagged(client, config, tenantTags))
+		d := Directory{must(nearcache.NewKeyed[int64](tenants)), must(nearcache.NewKeyed[UserID](tagged))}
+		rename := func(name, tag, want string) {
+			t.Helper()
+			rows.set(User{Name: name}, nil)
+			check(tagged.InvalidateTag(ctx, tag))
+			if got := must(d.User(ctx, 42)).Name; got != want {
+				t.Errorf("after InvalidateTag of %s, the name is %q, want %q", tag, got, want)
+			}
+		}
+		owner.set("acme", nil)
+		rename("Ada", "tenant:acme", "Ada")
+		rename("Grace", "tenant:other", "Ada")
+		rename("Grace", "tenant:acme", "Grace")
+		owner.wantCalls(t, 1)
+
+		owner.set("other", nil)
+		check(d.members.Invalidate(ctx, UserID{"acme", 42}, UserID{"other", 42}))
+		check(d.tenants.Delete(ctx, 42))
+		must(d.User(ctx, 42))
+		rename("Edith", "tenant:acme", "Grace")
+		rename("Edith", "tenant:other", "Edith")
+
+		owner.set("", nearcache.ErrNotFound)
+		if _, err := d.User(ctx, 43); !errors.Is(err, nearcache.ErrNotFound) {
+			t.Errorf("an unknown user has the error %v", err)
+		}
+	})
+}
