@@ -3,6 +3,7 @@ package l2
 import (
 	"container/list"
 	"context"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,8 +32,9 @@ type Acknowledged struct {
 
 	mu       sync.Mutex // taken before Undelivered.mu
 	byName   map[string]*invalidation
-	journals map[origin]*journal
-	bytes    int // the total of invalidation.size
+	journals map[*journal]bool
+	byOrigin map[origin]*journal // the journals that take new invalidations
+	bytes    int                 // the total of invalidation.size
 }
 
 // rememberedLimit bounds the invalidations of a node. Each takes up to 200 bytes besides its key.
@@ -43,6 +45,9 @@ type origin struct {
 	server *servers.Server
 	runID  string
 }
+
+// isPrimary reports whether the origin is known to be a current primary.
+func (o origin) isPrimary() bool { return o.server.InTopology() && o.server.RunID() == o.runID }
 
 // An invalidation is the latest acknowledged invalidation of an item.
 type invalidation struct {
@@ -67,6 +72,7 @@ type journal struct {
 	origin
 	invalidations list.List // oldest first
 	lastKey       string    // after a failover, the owner of this key is the successor
+	replaced      bool      // the watcher has seen a failover, and repeats whatever the journal gets
 
 	dropped     bool               // an invalidation that a failover can still lose was dropped because of a limit
 	lastDropped localcache.Instant // when the newest of those was acknowledged
@@ -148,13 +154,15 @@ func (a *Acknowledged) remember(key string, gone time.Duration, from origin) {
 	}
 }
 
-// journalOf returns the journal of an origin, and starts its watcher if it is new. The caller holds the lock.
+// journalOf returns the journal of an origin, and starts its watcher if it is new. A primary that has returned after a
+// failover gets a new journal. The caller holds the lock.
 func (a *Acknowledged) journalOf(from origin) *journal {
-	j := a.journals[from]
-	if j == nil {
+	j := a.byOrigin[from]
+	if j == nil || j.replaced && from.isPrimary() {
 		j = &journal{origin: from}
-		lists.Put(&a.journals, from, j)
-		w := &watcher{Acknowledged: a, journal: j}
+		lists.Put(&a.journals, j, true)
+		lists.Put(&a.byOrigin, from, j)
+		w := &watcher{Acknowledged: a, journal: j, replicated: math.MinInt64}
 		a.watchers.Go(func() { w.run(a.running) })
 	}
 	return j
@@ -163,7 +171,7 @@ func (a *Acknowledged) journalOf(from origin) *journal {
 // longestJournal returns the journal that gives way at the limit. So a busy shard does not displace the few keys of an
 // unreachable one. The caller holds the lock.
 func (a *Acknowledged) longestJournal() (longest *journal) {
-	for _, j := range a.journals {
+	for j := range a.journals {
 		if longest == nil || j.invalidations.Len() > longest.invalidations.Len() {
 			longest = j
 		}

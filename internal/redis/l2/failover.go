@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// lossWindow is how long a primary must go on answering after an invalidation before the node forgets it.
+	// lossWindow is how long a primary must go on answering after an invalidation before the node may forget it.
 	lossWindow = 10 * time.Second
-	// maxRemembered limits how long an invalidation waits for an unreachable primary or its successor.
+	// maxRemembered limits how long an invalidation waits for replicas, an unreachable primary or its successor.
 	maxRemembered = 5 * time.Minute
 
 	sampleInterval = time.Second            // between two INFO commands to a primary
@@ -26,15 +26,16 @@ const (
 // invalidations. After a failover, it repeats those that the successor may lack.
 type watcher struct {
 	*Acknowledged
-	journal  *journal
-	samples  []servers.ReplicationSample // oldest first, within lossWindow of the newest
-	reported bool                        // report has run
+	journal    *journal
+	samples    []servers.ReplicationSample // oldest first, back to the oldest invalidation
+	replicated localcache.Instant          // the replicas have acknowledged the invalidations before this
+	reported   bool                        // report has run
 }
 
 func (w *watcher) run(ctx context.Context) {
 	sampled := time.Now()
 	for !w.isReplaced() {
-		if time.Since(sampled) >= sampleInterval {
+		if time.Since(sampled) >= sampleInterval && w.needsSample() {
 			sampled = time.Now()
 			w.sample(ctx)
 		}
@@ -42,6 +43,7 @@ func (w *watcher) run(ctx context.Context) {
 			return
 		}
 	}
+	w.markReplaced()
 	successor, ok := w.sampleSuccessor(ctx)
 	for !ok {
 		if !w.pause(ctx) {
@@ -49,15 +51,15 @@ func (w *watcher) run(ctx context.Context) {
 		}
 		successor, ok = w.sampleSuccessor(ctx)
 	}
-	proven := w.replicatedBefore(successor)
-	w.report(w.repeat(proven), proven)
+	since := w.lostSince(successor)
+	w.report(w.repeat(since), since)
 
 	// Commands that overlapped the failover still add invalidations. A new journal would report the failover again.
 	for replaced := time.Now(); time.Since(replaced) < lossWindow || !w.endIfEmpty(); {
 		if !w.pause(ctx) {
 			return
 		}
-		w.repeat(proven)
+		w.repeat(since)
 	}
 }
 
@@ -66,6 +68,12 @@ func (w *watcher) isReplaced() bool {
 	s := w.journal.server
 	runID := s.RunID()
 	return !s.InTopology() || runID != "" && runID != w.journal.runID
+}
+
+func (w *watcher) markReplaced() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.journal.replaced = true
 }
 
 // pause waits for the next check, and then drops the invalidations that have reached maxRemembered. It reports false
@@ -83,17 +91,35 @@ func (w *watcher) pause(ctx context.Context) bool {
 	return true
 }
 
+// needsSample is false if the journal only waits to report dropped invalidations, and has the samples to judge them.
+// Otherwise an idle node would sample a primary that has lost its replicas without end.
+func (w *watcher) needsSample() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.journal.oldest() != nil || len(w.samples) == 0 {
+		return true
+	}
+	return w.samples[len(w.samples)-1].Began.Sub(w.journal.lastDropped) <= lossWindow
+}
+
 // sample asks the primary for its position. If the same process answers, sample forgets the invalidations that are
-// older than lossWindow. So none is forgotten while the primary is unreachable.
+// older than lossWindow and have replicated. So none is forgotten while the primary is unreachable, or cut off from its
+// replicas.
 func (w *watcher) sample(ctx context.Context) {
 	j := w.journal
 	sample, ok := j.server.SampleReplication(ctx)
 	if !ok || w.isReplaced() {
 		return
 	}
-	settled := sample.Began.Add(-lossWindow)
-	w.samples = slices.DeleteFunc(w.samples, func(s servers.ReplicationSample) bool { return s.Began < settled })
 	w.samples = append(w.samples, sample)
+	for _, earlier := range w.samples {
+		if sample.HasReplicated(earlier) {
+			w.replicated = max(w.replicated, earlier.Began)
+		}
+	}
+	settled := min(w.replicated, sample.Began.Add(-lossWindow))
+	oldest := max(settled, sample.Began.Add(-maxRemembered))
+	w.samples = slices.DeleteFunc(w.samples, func(s servers.ReplicationSample) bool { return s.Began < oldest })
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -112,7 +138,10 @@ func (w *watcher) endIfEmpty() bool {
 	if w.journal.oldest() != nil || w.journal.dropped && !w.reported {
 		return false
 	}
-	delete(w.journals, w.journal.origin)
+	delete(w.journals, w.journal)
+	if w.byOrigin[w.journal.origin] == w.journal {
+		delete(w.byOrigin, w.journal.origin)
+	}
 	if len(w.byName) == 0 {
 		w.byName = nil // a map keeps the memory of its largest size
 	}
@@ -130,19 +159,25 @@ func (w *watcher) sampleSuccessor(ctx context.Context) (servers.ReplicationSampl
 	return successor.SampleReplication(ctx)
 }
 
-// replicatedBefore returns an instant before which all acknowledged writes have provably reached the successor.
-func (w *watcher) replicatedBefore(successor servers.ReplicationSample) localcache.Instant {
+// lostSince returns the instant from which the successor may lack acknowledged writes.
+//
+// A successor with another history shows nothing, so only lossWindow counts. It may be a lone server that has restarted
+// without loss. After a backup, such a server has a backlog that no replica acknowledges.
+func (w *watcher) lostSince(successor servers.ReplicationSample) localcache.Instant {
 	for _, sample := range slices.Backward(w.samples) {
 		if successor.Contains(sample) {
 			return sample.Began
 		}
 	}
+	if n := len(w.samples); n > 0 && !successor.Continues(w.samples[n-1]) {
+		return w.samples[n-1].Began.Add(-lossWindow)
+	}
 	return math.MinInt64
 }
 
-// repeat empties the journal, except for the invalidations that must wait. It queues those from proven onward as
+// repeat empties the journal, except for the invalidations that must wait. It queues those from since onward as
 // pending deletions, and returns their number.
-func (w *watcher) repeat(proven localcache.Instant) (repeated int) {
+func (w *watcher) repeat(since localcache.Instant) (repeated int) {
 	for batch := range slices.Chunk(w.listed(), batchKeys) { // release the lock between batches: writes need it too
 		w.mu.Lock()
 		for _, i := range batch {
@@ -150,7 +185,7 @@ func (w *watcher) repeat(proven localcache.Instant) (repeated int) {
 				continue
 			}
 			w.remove(i)
-			if i.at >= proven && w.queue(i) {
+			if i.at >= since && w.queue(i) {
 				repeated++
 			}
 		}
@@ -191,14 +226,14 @@ func (w *watcher) queue(i *invalidation) (queued bool) {
 }
 
 // report logs a failover. The placeholder is no server that has failed, so its repeats are only counted.
-func (w *watcher) report(repeated int, proven localcache.Instant) {
+func (w *watcher) report(repeated int, since localcache.Instant) {
 	j := w.journal
 	w.reported = true
 	if j.server.IsPlaceholder() {
 		return
 	}
 	w.mu.Lock()
-	lost, until := j.dropped && j.lastDropped >= proven, j.lastDropped
+	lost, until := j.dropped && j.lastDropped >= since, j.lastDropped
 	w.mu.Unlock()
 
 	server, count := slog.String("server", j.server.Node.Address), slog.Int("repeated", repeated)

@@ -14,8 +14,29 @@ type replication struct {
 	offset  int64  // master_repl_offset; Redis counts bytes, and this server counts changes
 	backlog bool   // a replica has attached; until then the offset does not advance
 
+	link      ReplicaLink
+	stalledAt int64 // the offset that a Stalled replica has acknowledged
+
 	formerID string // master_replid2: the ID of the primary that this server has replaced, or ""
 	forkedAt int64  // second_repl_offset: the first offset that it has not received from that primary, or 0
+}
+
+// A ReplicaLink is the state of the one replica that INFO reports while the server has a backlog.
+type ReplicaLink int
+
+// The states of the replica.
+const (
+	InSync   ReplicaLink = iota // it acknowledges each change at once
+	Stalled                     // it is connected, and acknowledges no further change
+	Detached                    // it is not connected
+)
+
+// SetReplicaLink sets the state of the replica, until the next Restart or Promote.
+func (s *Server) SetReplicaLink(link ReplicaLink) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.replication.link = link
+	s.replication.stalledAt = s.replication.offset
 }
 
 // advance counts a change.
@@ -30,9 +51,21 @@ func (r *replication) info() string {
 	if r.backlog {
 		backlog = 1
 	}
-	return fmt.Sprintf("# Replication\r\nrole:master\r\nconnected_slaves:0\r\nmaster_replid:%s\r\nmaster_replid2:%s\r\n"+
+	return fmt.Sprintf("# Replication\r\nrole:master\r\n%smaster_replid:%s\r\nmaster_replid2:%s\r\n"+
 		"master_repl_offset:%d\r\nsecond_repl_offset:%d\r\nrepl_backlog_active:%d\r\n",
-		r.id, cmp.Or(r.formerID, strings.Repeat("0", 40)), r.offset, cmp.Or(r.forkedAt, -1), backlog)
+		r.replicaInfo(), r.id, cmp.Or(r.formerID, strings.Repeat("0", 40)), r.offset, cmp.Or(r.forkedAt, -1), backlog)
+}
+
+func (r *replication) replicaInfo() string {
+	if !r.backlog || r.link == Detached {
+		return "connected_slaves:0\r\n"
+	}
+	acknowledged := r.offset
+	if r.link == Stalled {
+		acknowledged = r.stalledAt
+	}
+	return fmt.Sprintf("connected_slaves:1\r\nslave0:ip=replica.invalid,port=6379,state=online,offset=%d,lag=0\r\n",
+		acknowledged)
 }
 
 // A Snapshot is the data of a server at one instant: a saved file, or the state of a replica that receives nothing
