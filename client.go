@@ -162,8 +162,8 @@ func nodeConfig(o Options) node.Config {
 // Running loads may finish until ctx ends. They are then cancelled, and give back their leases. Pending invalidations
 // are delivered until ctx ends, and get one attempt even if ctx has ended already. The error wraps the error of ctx if
 // loads were cancelled, and names the invalidations that are left. So give ctx a deadline: otherwise Close logs a
-// warning, and waits as long as Redis is down. Close does not follow a failover of Sentinel or a cluster, and repeats
-// no invalidation that a failover has lost.
+// warning, and waits as long as Redis is down. Close follows a failover to deliver pending invalidations. It does not
+// repeat those that the former primary has acknowledged.
 //
 // Close returns at most Options.RemoteTimeout after ctx has ended, even if Redis hangs. It leaves no goroutine and no
 // connection behind, with three exceptions. A loader may ignore its context. Connections to a hung sentinel, replica or

@@ -96,6 +96,7 @@ type Node struct {
 
 	Work       background.Work  // loads and writes, which Close waits for
 	Background background.Group // runs until Close
+	topology   background.Group // follows failovers until Close has delivered the pending invalidations
 
 	Flushes [servers.FlushReasons]atomic.Int64
 	Resumed atomic.Uint64 // reconnects after which L1 was still valid
@@ -192,7 +193,7 @@ func (n *Node) newPool(c servers.Config) *servers.Pool {
 	// Without this, rueidis gives a lone command the whole connection, and closes the connection at that command's
 	// deadline. Later commands on that connection would fail too.
 	c.Redis.AlwaysPipelining = true
-	c.Settings, c.Local, c.Background = n.Settings, n.Local, &n.Background
+	c.Settings, c.Local, c.Background = n.Settings, n.Local, &n.topology
 	c.Listener, c.CacheOf, c.DegradedMode = (*listener)(n), (*listener)(n).PrefixOf, n.degradedMode
 	c.AbsentKey = func(key string) string { return l2.CompanionKey(key, l2.ProbeSuffix) }
 	return servers.New(c)
@@ -245,7 +246,10 @@ func (n *Node) subscribe(ctx context.Context, config Config) error {
 func (n *Node) disconnect(ctx, overdue context.Context) (err error) {
 	n.Servers.Suspend() // L1 must stop serving before invalidations stop arriving
 	closed := make(chan error, 1)
-	go func() { closed <- joinNew(ctx, n.Peers.Close(ctx), n.Servers.Close(ctx)) }()
+	go func() {
+		stopping := n.topology.Stop(overdue) // first, so that no server opens while the others close
+		closed <- joinNew(ctx, stopping, n.Peers.Close(ctx), n.Servers.Close(ctx))
+	}()
 	select {
 	case err = <-closed:
 	case <-overdue.Done():
