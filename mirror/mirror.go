@@ -337,6 +337,7 @@ func (m *mirror) open(ctx context.Context, client *nearcache.Client, config eras
 		return errs.Join(m.unavailable(err), m.close(ctx))
 	}
 	m.locked(func() { m.published = true })
+	n.WarnOfMirroredLoaders(n.Caches.All()...)
 	return nil
 }
 

@@ -34,9 +34,24 @@ func (n *Node) WarnOfPattern(prefix string, owner slog.Attr) {
 	}
 }
 
+// WarnOfMirroredLoaders warns if a mirror shares keys with one of the caches, and that cache repeats its writes as
+// deletions after a failover.
+func (n *Node) WarnOfMirroredLoaders(caches ...*Cache) {
+	for _, m := range n.Mirrors.all() {
+		for _, c := range caches {
+			overlap := strings.HasPrefix(c.Prefix, m.Prefix) || strings.HasPrefix(m.Prefix, c.Prefix)
+			if overlap && c.Reloads {
+				n.WarnOnce("nearcache: a mirror shares keys with a cache that has a loader, so a failover can delete them: "+
+					"write them with a Redis client, or with a cache without Load and LoadMany",
+					slog.String("mirror", m.Name), slog.String("cache", c.Name))
+			}
+		}
+	}
+}
+
 // WarnOnce logs a message, unless this node has logged it before.
-func (n *Node) WarnOnce(message string) {
+func (n *Node) WarnOnce(message string, attrs ...slog.Attr) {
 	if _, repeated := n.warned.LoadOrStore(message, true); !repeated {
-		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn, message)
+		n.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn, message, attrs...)
 	}
 }

@@ -150,6 +150,9 @@ func (d *Directory) prefixesUnder(prefix string) (under []string) {
 func (d *Directory) Register(c *Cache, build func()) error {
 	inner, outer, err := d.register(c, build)
 	d.node.Relays.CachesChanged()
+	if err == nil {
+		d.node.WarnOfMirroredLoaders(c)
+	}
 	if outer != nil { // outside the lock: a logger may block
 		d.node.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
 			"nearcache: cache prefixes overlap, so the users of one cache can read and write the items of the other: "+

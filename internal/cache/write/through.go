@@ -64,10 +64,8 @@ func (w *Writer) storeUnder(
 	if err == nil && marker != "" {
 		replaced, redisErr := false, w.Tombstones.WriteLag(lasting, full)
 		if redisErr == nil {
-			// The database has the value, so a failover may repeat this write as a deletion.
-			w.Redis.Invalidate([]string{full}, 0, func() Failures {
-				replaced, redisErr = w.Leases.Replace(lasting, full, marker, s.Data, s.TTL)
-				return one(redisErr)
+			replaced, redisErr = w.Redis.WriteThrough(full, s.Setting, func() (bool, error) {
+				return w.Leases.Replace(lasting, full, marker, s.Data, s.TTL)
 			})
 		}
 		if replaced {

@@ -38,6 +38,7 @@ type Redis interface {
 	TryPending(ctx context.Context, keys []string)
 	QueueDelete(key string) (queued bool)
 	Invalidate(keys []string, goneTTL time.Duration, write func() []error) []error
+	WriteThrough(key string, value l2.Setting, write func() (written bool, err error)) (bool, error)
 	Overwrite(keys []string, write func() []error) []error
 	RunDetached(ctx context.Context, do func(context.Context) error) error
 }

@@ -72,6 +72,10 @@ func (f *fake) Overwrite(_ []string, write func() []error) []error { return writ
 
 func (f *fake) Invalidate(_ []string, _ time.Duration, write func() []error) []error { return write() }
 
+func (f *fake) WriteThrough(_ string, _ l2.Setting, write func() (bool, error)) (bool, error) {
+	return write()
+}
+
 // TryPending is no step, because it only hastens "delete-later".
 func (f *fake) TryPending(context.Context, []string) {}
 

@@ -54,6 +54,7 @@ type invalidation struct {
 	key, name string             // see Caches.Repeatable
 	at        localcache.Instant // after the acknowledgement
 	gone      time.Duration      // see DeleteWithTombstones
+	sum       checksum           // of the value that Store.WriteThrough has written; otherwise 0
 	writers   int                // running plain writes, which delay the repeat: see Store.Overwrite
 
 	journal *journal
@@ -130,7 +131,12 @@ func (a *Acknowledged) originsOf(keys []string) []origin {
 
 // remember records an acknowledged invalidation, if its key can be repeated.
 func (a *Acknowledged) remember(key string, gone time.Duration, from origin) {
-	name, ok := a.store.Caches.Repeatable(key)
+	a.rememberWrite(invalidation{key: key, gone: gone}, from, math.MinInt64)
+}
+
+// rememberWrite is remember for an invalidation that may have a checksum. Its command was sent after began.
+func (a *Acknowledged) rememberWrite(latest invalidation, from origin, began localcache.Instant) {
+	name, ok := a.store.Caches.Repeatable(latest.key)
 	if !ok {
 		return
 	}
@@ -142,13 +148,15 @@ func (a *Acknowledged) remember(key string, gone time.Duration, from origin) {
 	if a.running.Err() != nil {
 		return
 	}
-	j := a.journalOf(from)
-	latest := &invalidation{key: key, name: name, at: localcache.Now(), gone: gone, journal: j}
+	latest.name = name
 	if earlier := a.byName[name]; earlier != nil {
-		latest.gone = max(gone, earlier.gone) // a failover may lose the tombstone of an earlier Forget too
+		latest.gone = max(latest.gone, earlier.gone) // a failover may lose the tombstone of an earlier Forget too
+		if overlaps := earlier.at >= began; overlaps {
+			latest.sum = 0 // Redis may have executed the other command last, and then this value is outdated
+		}
 		a.remove(earlier)
 	}
-	a.add(latest)
+	a.add(latest, from)
 	for len(a.byName) > rememberedLimit.keys || a.bytes > rememberedLimit.bytes {
 		a.drop(a.longestJournal().oldest())
 	}
@@ -179,11 +187,13 @@ func (a *Acknowledged) longestJournal() (longest *journal) {
 	return longest
 }
 
-// add inserts an invalidation. The caller holds the lock.
-func (a *Acknowledged) add(i *invalidation) {
-	i.element = i.journal.invalidations.PushBack(i)
+// add appends an invalidation to the journal of an origin, as acknowledged now. The caller holds the lock.
+func (a *Acknowledged) add(i invalidation, from origin) {
+	i.at = localcache.Now()
+	i.journal = a.journalOf(from)
+	i.element = i.journal.invalidations.PushBack(&i)
 	i.journal.lastKey = i.key
-	lists.Put(&a.byName, i.name, i)
+	lists.Put(&a.byName, i.name, &i)
 	a.bytes += i.size()
 	a.count.Add(1)
 }

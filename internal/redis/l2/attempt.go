@@ -78,6 +78,11 @@ func forAttempts(ctx context.Context, attempts []chan struct{}) context.Context 
 	if len(attempts) == 0 {
 		return ctx
 	}
+	return asAttempt(ctx)
+}
+
+// asAttempt returns a context whose batched reads bypass an open circuit breaker.
+func asAttempt(ctx context.Context) context.Context {
 	return context.WithValue(ctx, attemptKey{}, true)
 }
 

@@ -52,14 +52,14 @@ func (w *watcher) run(ctx context.Context) {
 		successor, ok = w.sampleSuccessor(ctx)
 	}
 	since := w.lostSince(successor)
-	w.report(w.repeat(since), since)
+	w.report(w.repeat(ctx, since), since)
 
 	// Commands that overlapped the failover still add invalidations. A new journal would report the failover again.
 	for replaced := time.Now(); time.Since(replaced) < lossWindow || !w.endIfEmpty(); {
 		if !w.pause(ctx) {
 			return
 		}
-		w.repeat(since)
+		w.repeat(ctx, since)
 	}
 }
 
@@ -175,25 +175,35 @@ func (w *watcher) lostSince(successor servers.ReplicationSample) localcache.Inst
 	return math.MinInt64
 }
 
-// repeat empties the journal, except for the invalidations that must wait. It queues those from since onward as
-// pending deletions, and returns their number.
-func (w *watcher) repeat(since localcache.Instant) (repeated int) {
+// repeat empties the journal, except for the invalidations that must wait. It queues those that the successor may lack
+// as pending deletions, and returns their number.
+func (w *watcher) repeat(ctx context.Context, since localcache.Instant) (repeated int) {
+	var stored []*invalidation
 	for batch := range slices.Chunk(w.listed(), batchKeys) { // release the lock between batches: writes need it too
 		w.mu.Lock()
 		for _, i := range batch {
-			if w.byName[i.name] != i || w.mustWait(i) {
-				continue
-			}
-			w.remove(i)
-			if i.at >= since && w.queue(i) {
-				repeated++
+			switch {
+			case !w.isDue(i):
+			case i.at < since:
+				w.remove(i)
+			case i.sum != 0:
+				stored = append(stored, i)
+			default:
+				w.remove(i)
+				if w.queue(i) {
+					repeated++
+				}
 			}
 		}
 		w.mu.Unlock()
 	}
+	repeated += w.repeatStored(ctx, stored) // last, so that its round trips delay no deletion
 	w.Repeated.Add(uint64(repeated))
 	return repeated
 }
+
+// isDue reports whether an invalidation is still remembered, and need not wait. The caller holds the lock.
+func (w *watcher) isDue(i *invalidation) bool { return w.byName[i.name] == i && !w.mustWait(i) }
 
 // mustWait reports whether a plain write holds an invalidation, or its key has no open owner. Such a key's repeat would
 // be remembered for the placeholder, and so be repeated without end. The caller holds the lock.
