@@ -90,9 +90,9 @@ func (l *listener) Repeatable(key string) (name string, ok bool) {
 	return key, true
 }
 
-func (l *listener) Finder(key string) func(context.Context) (string, error) {
+func (l *listener) Finder(key string) l2.Finder {
 	if c := l.Caches.holder(key); c != nil && c.Locations != nil {
-		return c.Locations.Finder(key)
+		return c.Locations.Finder()
 	}
 	return nil
 }

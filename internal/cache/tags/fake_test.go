@@ -127,12 +127,15 @@ func (f *fake) Overwrite(_ []string, write func() []error) []error { return writ
 
 func (f *fake) HasPending() bool { return true }
 
-func (f *fake) QueueLookup(_ string, find func(context.Context) (string, error)) bool {
-	f.pending = append(f.pending, find)
+func (f *fake) QueueLookup(name string, find l2.Finder) bool {
+	f.pending = append(f.pending, func(ctx context.Context) (string, error) {
+		keys, failures := find.Find(ctx, []string{name})
+		return keys[0], failures[0]
+	})
 	return true
 }
 
-func (f *fake) QueueTranslated(name string, find func(context.Context) (string, error)) {
+func (f *fake) QueueTranslated(name string, find l2.Finder) {
 	f.QueueLookup(name, find)
 }
 

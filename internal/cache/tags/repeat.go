@@ -1,7 +1,6 @@
 package tags
 
 import (
-	"context"
 	"errors"
 	"slices"
 )
@@ -21,20 +20,6 @@ func (x *Index) NameOf(full string) (name string, ok bool) {
 		return "", false
 	}
 	return x.itemName(KeyOf(location)), true
-}
-
-// Finder returns a function that finds the current Redis key of the item at a key that NameOf accepts.
-func (x *Index) Finder(full string) func(context.Context) (string, error) {
-	return x.finderOf(KeyOf(full[len(x.Items.Prefix):]))
-}
-
-// finderOf returns the lookup for a pending deletion of an item.
-func (x *Index) finderOf(key string) func(context.Context) (string, error) {
-	return func(ctx context.Context) (string, error) {
-		found, generations, err := x.findForDeletion(ctx, key)
-		_ = x.announceGenerations(ctx, generations) // a failed announcement is queued and repeated
-		return found, err
-	}
 }
 
 // errUnwritten means that no item with a tag was written.

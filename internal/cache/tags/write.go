@@ -133,7 +133,7 @@ func (x *Index) deleteLater(key string, cause error) error {
 func (x *Index) queueDeletion(key string) (queued bool) {
 	x.changes.Add(1) // so that reads in an outage stop finding the old value: see throwaway
 	key = strings.Clone(key)
-	queued = x.Redis.QueueLookup(x.itemName(key), x.finderOf(key))
+	queued = x.Redis.QueueLookup(x.itemName(key), x.Finder())
 	x.evictGenerations(key)
 	return queued
 }
@@ -141,30 +141,8 @@ func (x *Index) queueDeletion(key string) (queued bool) {
 // queueTranslated is queueDeletion for an item that another node has announced. It announces nothing.
 func (x *Index) queueTranslated(key string) {
 	x.changes.Add(1)
-	x.Redis.QueueTranslated(x.itemName(key), func(ctx context.Context) (string, error) {
-		found, _, err := x.findForDeletion(ctx, key)
-		return found, err
-	})
+	x.Redis.QueueTranslated(x.itemName(key), translatedFinder{x})
 	x.evictGenerations(key)
-}
-
-// findForDeletion deletes the copies of an item that other releases store. It returns the item's Redis key under this
-// release's tags, and the generations in that key. It bypasses L1, because the client may be closing.
-func (x *Index) findForDeletion(ctx context.Context, key string) (string, map[string]Generation, error) {
-	tagging, err := x.taggingOf(key)
-	if err != nil {
-		return "", nil, err
-	}
-	keys, taggings := []string{key}, []string{tagging}
-	registered := x.Redis.FetchMany(ctx, []string{x.registryKey(key)})
-	if err := x.deleteElsewhere(ctx, keys, taggings, registered)[0]; err != nil {
-		return "", nil, err
-	}
-	found, failures, generations := x.findInRedis(ctx, keys, taggings)
-	if failures[0] == nil { // L1 may hold older generations whose invalidation has not arrived, and the item under them
-		x.evictGenerations(key)
-	}
-	return found[0], generations, failures[0]
 }
 
 // evictGenerations invalidates the generations of an item's tags on this node. That also invalidates the derived values

@@ -65,7 +65,7 @@ type Caches interface {
 	// the key again. name identifies the item. It is the key itself, except for a tagged item: see QueueLookup.
 	Repeatable(key string) (name string, ok bool)
 	// Finder returns the lookup of a tagged item's current key (see QueueLookup), or nil for any other key.
-	Finder(key string) func(context.Context) (string, error)
+	Finder(key string) Finder
 }
 
 // New returns the Store of a client.

@@ -4,15 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
-	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // Pending sends a key's pending deletion, which waits in Undelivered after a failure, before this node reads or writes
@@ -129,35 +126,13 @@ func (p *Pending) awaitDeletesFor(ctx context.Context, overwrites bool, keys ...
 	}
 }
 
-// maxFinds limits the concurrent lookups of tagged items' Redis keys (deletion.find), each of which takes several round
-// trips.
-const maxFinds = 64
-
-// errNoTags means that an item's key is unknown, because the user's tag function did not return.
-var errNoTags = errors.New("nearcache: the tags function did not return")
-
 // deliver sends pending deletions, and returns one result for each.
 func (p *Pending) deliver(ctx context.Context, due []deletion) []error {
 	if len(due) == 0 {
 		return nil
 	}
 	u := &p.store.Undelivered
-	failures, found := make([]error, len(due)), make([]string, len(due))
-	var finding sync.WaitGroup
-	slots := make(chan struct{}, maxFinds)
-	for i, d := range due {
-		if found[i] = d.name; d.find == nil {
-			continue
-		}
-		slots <- struct{}{}
-		finding.Go(func() {
-			defer func() { <-slots }()
-			if ending := usercode.Run(func() { found[i], failures[i] = d.find(ctx) }); ending != nil {
-				failures[i] = fmt.Errorf("%w: %w", errNoTags, ending)
-			}
-		})
-	}
-	finding.Wait()
+	found, failures := findKeys(ctx, due)
 	defer u.BeginDelete(found)()
 	keys, announced := make([]string, 0, len(due)), []string(nil)
 	indexes := make(map[string][]int, len(due))

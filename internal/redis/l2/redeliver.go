@@ -161,7 +161,7 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 			case reply.IsDenied(err):
 				blocked, failure = err, err
 				u.deny(name)
-			case !errors.Is(err, errNoTags):
+			case !errors.Is(err, ErrNoTags):
 				failure, down[r.Servers.Of("", name)] = err, true
 			}
 		}

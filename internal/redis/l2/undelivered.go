@@ -79,9 +79,9 @@ type pendingKey struct {
 	// that message, so none announces the key again.
 	translated bool
 
-	// find returns the Redis key of a tagged item, which depends on its tags' current generations. It is nil if the
+	// find looks up the Redis key of a tagged item, which depends on its tags' current generations. It is nil if the
 	// queued name is the Redis key.
-	find func(context.Context) (string, error)
+	find Finder
 }
 
 // deletionWith returns a deletion to queue. For gone, see DeleteWithTombstones.
@@ -118,7 +118,7 @@ type deletion struct {
 	ofPrefix   bool
 	tombstones tombstoneTTLs
 	translated bool
-	find       func(context.Context) (string, error)
+	find       Finder
 }
 
 func (p *pendingKey) snapshot(name string) deletion {
@@ -156,13 +156,13 @@ func (r *Store) QueueDelete(key string) (queued bool) {
 
 // QueueTranslated queues the deletion of an item that a node without this Redis has invalidated on the bus. find
 // returns the Redis key of a tagged item, and is nil if name is the Redis key.
-func (r *Store) QueueTranslated(name string, find func(context.Context) (string, error)) {
+func (r *Store) QueueTranslated(name string, find Finder) {
 	r.Undelivered.enqueueDeletions(pendingKey{remaining: 1, translated: true, find: find}, name)
 }
 
 // QueueLookup queues the deletion of a tagged item, whose Redis key is not known yet. name identifies the item, and
 // find returns its Redis key at delivery. QueueLookup reports false if the queue is full.
-func (r *Store) QueueLookup(name string, find func(context.Context) (string, error)) (queued bool) {
+func (r *Store) QueueLookup(name string, find Finder) (queued bool) {
 	return r.Undelivered.enqueue(pendingKey{remaining: 1, find: find}, name)
 }
 

@@ -176,10 +176,15 @@ func TestUnacknowledgedWriteNeedsTwoLaterDeletions(t *testing.T) {
 
 // keepDeletion queues a deletion as if Redis had not accepted it. If find is not nil, it names the key at delivery.
 func keepDeletion(c *nearcache.Client, key string, find func() string) {
-	extension.NodeOf(c).Remote.QueueLookup(key, func(context.Context) (string, error) {
-		if find == nil {
-			return key, nil
-		}
-		return find(), nil
-	})
+	extension.NodeOf(c).Remote.QueueLookup(key, &keyFinder{find})
+}
+
+// A keyFinder is the l2.Finder of one deletion.
+type keyFinder struct{ find func() string }
+
+func (f *keyFinder) Find(_ context.Context, names []string) ([]string, []error) {
+	if f.find == nil {
+		return names, []error{nil}
+	}
+	return []string{f.find()}, []error{nil}
 }
