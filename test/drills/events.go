@@ -25,7 +25,7 @@ type drillEvent struct {
 	goRedis  bool   // only go-redis and Attach take part
 	atomic   bool   // slots move by atomic migration, which needs Redis 8.4 or Valkey 9
 	dropIns  bool   // only the drop-in clients and their plain clients take part
-	lossy    bool   // Redis loses acknowledged writes; only loader, RequireBus and RequireKeyTracking take part
+	lossy    bool   // invalidations may be lost or repeated; only loader, RequireBus and RequireKeyTracking take part
 
 	replacesPrimary bool // sentinels or a name make another server the primary
 
@@ -59,6 +59,9 @@ var drillEvents = append([]*drillEvent{
 	{name: "sentinel-address-reused", topology: watched, do: reuseSentinelAddress},
 	{name: "cluster-failover", topology: clustered, replicas: true, do: clusterFailover},
 	{name: "cluster-crash", topology: clustered, replicas: true, detectsFailures: true, do: clusterCrash},
+	{name: "lossy-partition", topology: named, lossy: true, do: losingWrites(stopReplication, keepAnswering, takeOverLate)},
+	{name: "sentinel-drain", topology: watched, lossy: true, do: withDeleters(drain)},
+	{name: "name-failback", topology: named, lossy: true, do: withDeleters(failBack)},
 	{name: "lossy-sentinel-failover", topology: watched, lossy: true, do: losingWrites(stopReplication, failOverBySentinel, nil)},
 	{name: "lossy-cluster-crash", topology: clustered, lossy: true, replicas: true, detectsFailures: true, do: losingWrites(stopReplication, crash, awaitSuccessor)},
 	{name: "lossy-name-crash", topology: named, lossy: true, do: losingWrites(stopReplication, crash, takeOverSoon)},

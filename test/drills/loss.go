@@ -60,40 +60,60 @@ func (a *actor) prepareLoss(ctx context.Context) (_ *rig.Loss, closeNodes func()
 	var nodes []*nearcache.Client
 	var closers []func(context.Context) error
 	closeNodes = func() {
-		ctx, cancel := context.WithTimeout(ctx, closeDeadline)
-		defer cancel()
 		for _, closeNode := range closers {
-			_ = closeNode(ctx) // the actors' own nodes are the test of Close
+			closeFurtherNode(ctx, closeNode)
 		}
 	}
 	prefix := fmt.Sprintf("drill:loss:%s:", a.client.name)
 	for range 2 {
-		own := &tap{site: a.drill.site, dialTimeout: a.tap.dialTimeout}
-		node, closeNode, err := openClient(ctx, a.typedOptions(own, prefix), a.client.announced)
+		node, closeNode, err := a.openFurtherNode(ctx, prefix)
 		if err != nil {
 			return nil, closeNodes, err
 		}
 		nodes, closers = append(nodes, node), append(closers, closeNode)
 	}
 	loss, err := rig.PrepareLoss(ctx, nodes[0], nodes[1], prefix)
+	if allowsMirrors := !a.client.announced && !a.client.byKey; err == nil && allowsMirrors {
+		err = loss.AddMirror(ctx, nodes[1], prefix+"mirrored:")
+	}
 	return loss, closeNodes, err
 }
 
-func (a *actor) judgeLoss(ctx context.Context, loss *rig.Loss) error {
-	limit := workLimit
-	if a.drill.untimed {
-		limit = untimedLimit
+// openFurtherNode opens a node with the options of the actor's client.
+func (a *actor) openFurtherNode(ctx context.Context, prefix string) (*nearcache.Client, func(context.Context) error, error) {
+	own := &tap{site: a.drill.site, dialTimeout: a.tap.dialTimeout}
+	return openClient(ctx, a.typedOptions(own, prefix), a.client.announced)
+}
+
+func closeFurtherNode(ctx context.Context, closeNode func(context.Context) error) {
+	ctx, cancel := context.WithTimeout(ctx, closeDeadline)
+	defer cancel()
+	_ = closeNode(ctx) // the actors' own nodes are the test of Close
+}
+
+// lossLimit is how long a node may take to deliver its invalidations to a new primary.
+func (d *drill) lossLimit() time.Duration {
+	if d.untimed {
+		return untimedLimit
 	}
-	wrong, destroyed, err := loss.Judge(ctx, limit)
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	return workLimit
+}
+
+func (a *actor) judgeLoss(ctx context.Context, loss *rig.Loss) error {
+	wrong, destroyed, err := loss.Judge(ctx, a.drill.lossLimit())
 	if len(wrong) > 0 {
-		a.losses = append(a.losses, finding{lostInvalidation, fmt.Sprintf("%d reads, such as: %s", len(wrong), wrong[0])})
+		a.recordLoss(lostInvalidation, fmt.Sprintf("%d reads, such as: %s", len(wrong), wrong[0]))
 	}
 	if len(destroyed) > 0 {
-		a.losses = append(a.losses, finding{destroyedValue, fmt.Sprintf("%d, such as: %s", len(destroyed), destroyed[0])})
+		a.recordLoss(destroyedValue, fmt.Sprintf("%d, such as: %s", len(destroyed), destroyed[0]))
 	}
 	return err
+}
+
+func (a *actor) recordLoss(broken check, text string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.losses = append(a.losses, finding{broken, text})
 }
 
 func saveSnapshot(ctx context.Context, _ *drill, primary *redistest.Server) error {
@@ -135,5 +155,15 @@ func awaitSuccessor(ctx context.Context, d *drill, primary *redistest.Server) er
 
 func takeOverSoon(ctx context.Context, d *drill, _ *redistest.Server) error {
 	d.hold(ctx, time.Second)
+	return takeOver(ctx, d)
+}
+
+// keepAnswering leaves a primary running that is cut off from its replica.
+func keepAnswering(context.Context, *drill, *redistest.Server) error { return nil }
+
+// takeOverLate replaces the primary after more than the 10 s for which nodes remember replicated invalidations.
+func takeOverLate(ctx context.Context, d *drill, primary *redistest.Server) error {
+	d.hold(ctx, 13*time.Second)
+	primary.Kill()
 	return takeOver(ctx, d)
 }

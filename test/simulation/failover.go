@@ -14,7 +14,8 @@ import (
 
 // This file has the failovers and restarts that lose acknowledged writes, and what the nodes guarantee after them.
 
-// A loss is the period whose writes Redis has lost. It is shorter than the 10 s for which nodes remember them.
+// A loss is the period whose writes Redis has lost. Before a restart, it is shorter than the 10 s for which nodes
+// remember them.
 type loss struct {
 	span
 	repeated moment // from here on, the nodes have had the time to repeat their invalidations
@@ -29,6 +30,7 @@ func (w *world) loseWrites(s step) {
 	l, replace := &loss{span{ended: never}, never}, w.redisServer.Restart
 	if s.do == promoteReplica {
 		w.redisServer.StartBacklog()
+		w.redisServer.SetReplicaLink(memory.Stalled)
 		replace = w.redisServer.Promote
 	}
 	w.record(func(now moment) { l.began, w.h.losses = now, append(w.h.losses, l) })
@@ -142,7 +144,11 @@ func (w *world) plantOnlyCopies() error {
 		}
 		w.copies.clients = append(w.copies.clients, client)
 	}
-	return w.copies.Plant(w.ctx, w.copies.clients[0], w.copies.clients[1], prefix, 1)
+	writer, other := w.copies.clients[0], w.copies.clients[1]
+	if err := w.copies.Plant(w.ctx, writer, other, prefix, 1); err != nil || !w.tracks() {
+		return err
+	}
+	return w.copies.PlantMirrored(w.ctx, writer, other, prefix+"mirrored:")
 }
 
 func (w *world) auditOnlyCopies() {

@@ -48,6 +48,21 @@ func TestLostInvalidationsAreRepeated(t *testing.T) {
 	}
 }
 
+// The primary is cut off from its replica for more than 10 s, and goes on answering.
+func TestInvalidationsSurviveAPartition(t *testing.T) {
+	t.Parallel()
+	s := scenario{options: []string{"TTL 1m", "failover"}, steps: []step{
+		{do: getItem},
+		{after: 300 * ms, do: promoteReplica, lasts: 15 * time.Second},
+		{after: 100 * ms, do: invalidate, node: 1},
+		{after: 23 * time.Second, do: getItem},
+	}}
+	h := run(t, s)
+	for _, v := range check(h) {
+		t.Error(finding{s, h, v})
+	}
+}
+
 // The old value comes back for good in these runs, so they also show that Redis has lost the write.
 func TestExcludedWritesStayLost(t *testing.T) {
 	t.Parallel()

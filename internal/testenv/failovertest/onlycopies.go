@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/mirror"
 )
 
 const onlyCopy = "the only copy"
@@ -39,6 +40,7 @@ type OnlyCopies struct {
 	caches
 	keys    []string
 	readers []handle
+	mirror  *mirror.Mirror[string] // nil without PlantMirrored
 }
 
 // Plant stores n values of each kind. Call it shortly before the replica falls behind or the snapshot is taken, so that
@@ -94,5 +96,6 @@ func (o *OnlyCopies) Destroyed(ctx context.Context) (destroyed []string, _ error
 			}
 		}
 	}
-	return destroyed, nil
+	inMirror, err := o.destroyedInMirror(ctx)
+	return append(destroyed, inMirror...), err
 }

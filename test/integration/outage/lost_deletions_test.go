@@ -33,11 +33,14 @@ func newFailoverFleet(t *testing.T, keys ...string) *failoverFleet {
 	f := &failoverFleet{server: StartMemory(t), source: NewSource(map[string]string{})}
 	f.server.Server.StartBacklog()
 	f.commit("old", keys...)
-	options := OptionsFor(f.server)
+	f.open(t, OptionsFor(f.server))
+	return f
+}
+
+func (f *failoverFleet) open(t *testing.T, options nearcache.Options) {
 	f.reader = Open(t, options)
 	options.Logger, options.MeterProvider = f.logs.Logger(), &f.metrics
 	f.writer = Open(t, options)
-	return f
 }
 
 func (f *failoverFleet) commit(value string, keys ...string) {
@@ -336,7 +339,7 @@ func TestWhatAFailoverRepeats(t *testing.T) {
 			time.Sleep(9 * time.Second)
 			f.server.Server.Promote(lagging)
 		}, 1, 0},
-		{"a replica that lags by 12 s", func(_ *testing.T, f *failoverFleet, lagging memory.Snapshot) {
+		{"an unlisted replica that lags by 12 s", func(_ *testing.T, f *failoverFleet, lagging memory.Snapshot) {
 			time.Sleep(12 * time.Second)
 			f.server.Server.Promote(lagging)
 		}, 0, 0},

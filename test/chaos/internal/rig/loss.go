@@ -59,7 +59,12 @@ func PrepareLoss(ctx context.Context, writer, other *nearcache.Client, prefix st
 	return l, err
 }
 
-// remembered is how long a node remembers an invalidation while its server answers.
+// AddMirror gives the other node a mirror, whose keys the writer stores. The prefix must be new.
+func (l *Loss) AddMirror(ctx context.Context, other *nearcache.Client, prefix string) error {
+	return l.copies.PlantMirrored(ctx, l.writer, other, prefix)
+}
+
+// remembered is how long a node remembers an invalidation at least.
 const remembered = 10 * time.Second
 
 // Lose makes the writes that Redis is to lose, and then calls fail, which ends the primary's service.
