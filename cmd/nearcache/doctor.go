@@ -157,7 +157,7 @@ func (e *examination) server(ctx context.Context, node tracking.Node) bool {
 	s.info = s.ask("INFO")
 	s.release = s.askRelease()
 	s.role(found)
-	for _, check := range []func(){s.permissions, s.memory, s.clients, s.trackingTable, s.failSafe, s.settings} {
+	for _, check := range []func(){s.permissions, s.memory, s.clients, s.trackingTable, s.failSafe, s.settings, s.snapshots} {
 		if ctx.Err() != nil {
 			return false
 		}

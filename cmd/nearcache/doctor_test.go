@@ -308,6 +308,19 @@ func TestDoctorOfAnAddressThatLeadsElsewhere(t *testing.T) {
 	}
 }
 
+func TestDoctorNotesSnapshotsWithoutAOF(t *testing.T) {
+	for _, c := range []struct {
+		save, aof string
+		noted     bool
+	}{{"3600 1", "no", true}, {"3600 1", "yes", false}, {`""`, "no", false}} {
+		s, _ := start(t, redistest.Config{Settings: []string{"save " + c.save, "appendonly " + c.aof}})
+		code, out, _ := called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
+		if code != exitFine || strings.Contains(out, "CONFIG SET appendonly yes") != c.noted {
+			t.Errorf("%+v: exit code %d:\n%s", c, code, out)
+		}
+	}
+}
+
 func TestDoctorOfSettings(t *testing.T) {
 	s, _ := start(t, redistest.Config{Settings: []string{"maxmemory 100mb", "maxmemory-policy noeviction", "timeout 2", "client-output-buffer-limit normal 32mb 8mb 10"}})
 	code, out, _ := called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())

@@ -204,6 +204,17 @@ func (s *server) settings() {
 	}
 }
 
+// snapshots warns if a crash would restore a snapshot, which is older than the invalidations that nodes remember.
+func (s *server) snapshots() {
+	schedule, _ := s.setting("save") // the settings check reports a missing CONFIG GET
+	aof, _ := s.setting("appendonly")
+	if schedule != "" && aof == "no" {
+		s.say("snapshot", note, "a crash restores a snapshot that may be minutes old, with values that were deleted since. "+
+			`If Redis holds only caches, set save "" and remove the snapshot file. Otherwise turn on AOF, `+
+			"and then add it to the configuration file:", "CONFIG SET appendonly yes")
+	}
+}
+
 // buffers checks that the output buffers have room for a burst of pushes, and that frozen nodes cannot fill the server.
 func (s *server) buffers(hard, soft uint64) {
 	const frozen = "the pushes for frozen or slow nodes can fill the server, which then evicts its data. "
