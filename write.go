@@ -129,6 +129,9 @@ func split(items map[string]erased.Value) (keys []string, values []erased.Value)
 // until ctx ends. Invalidations, other writes and failures do not end the lock, but a Store that outlasts
 // Config.LoadTimeout does. Set and Delete do not wait for the lock. See the [limits of updates].
 //
+// With Config.Store, a failover of Redis can make Update undo committed updates if the cache has Config.SourceLag or no
+// loader. change then gets the old value that the failover has brought back. Use a database transaction for such items.
+//
 // Update needs Redis. It returns the new value, ErrConflict after 64 tries, or an error of Redis.
 //
 // [how Update treats values]: https://github.com/go-nearcache/nearcache/blob/main/docs/design/values.md#update
