@@ -15,7 +15,6 @@ import (
 	"gorm.io/gorm/clause"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
@@ -46,7 +45,7 @@ func (u *eagerUser) AfterSave(tx *gorm.DB) error {
 }
 
 func TestDeleteInAfterSaveLeavesAStaleRow(t *testing.T) {
-	s := start(t, postgrestest.Start(t), 0)
+	s := start(t, startPostgres(t), 0)
 	harness.Check(t, orm.Callback().Update().Remove("cache"))
 	harness.Check(t, orm.Save(&eagerUser{"1", "new", s}).Error)
 
@@ -74,8 +73,9 @@ func statement(run func(*gorm.DB) *gorm.DB) func(context.Context) error {
 	}
 }
 
-func TestGormWrites(t *testing.T) {
-	server := postgrestest.Start(t)
+func TestGormWrites(t *testing.T) { onEachDatabase(t, testGormWrites) }
+
+func testGormWrites(t *testing.T, server database) {
 	refusal := errors.New("out of stock")
 	saveAndFail := func(tx *gorm.DB) error { return errors.Join(tx.Save(&User{"2", "new"}).Error, refusal) }
 	unchanged := []string{"old", "old", absent}
@@ -139,8 +139,7 @@ func TestGormWrites(t *testing.T) {
 				return session.Model(&User{}).Where("name = 'old'").Update("name", "new").Error
 			})
 		},
-		fails: "clause.Returning",
-		want:  unchanged,
+		want: []string{"new", "new", absent},
 	}, {
 		name: "a batch update with Returning",
 		run: func(ctx context.Context) error {
@@ -211,34 +210,29 @@ func TestGormWrites(t *testing.T) {
 			global := session.Session(&gorm.Session{AllowGlobalUpdate: true})
 			return global.Model(&User{}).Clauses(clause.Returning{}).Update("name", "new")
 		}),
-		fails: "clause.Returning",
-		want:  unchanged,
+		want: []string{"new", "new", absent},
 	}, {
 		name: "a slice without Returning",
 		run: statement(func(session *gorm.DB) *gorm.DB {
 			return session.Model(&[]User{}).Where("name = 'old'").Update("name", "new")
 		}),
-		fails: "clause.Returning",
-		want:  unchanged,
+		want: []string{"new", "new", absent},
 	}, {
 		name: "Returning into one struct",
 		run: statement(func(session *gorm.DB) *gorm.DB {
 			return session.Model(&User{}).Clauses(clause.Returning{}).Where("name = 'old'").Update("name", "new")
 		}),
-		fails: "clause.Returning",
-		want:  unchanged,
+		want: []string{"new", "new", absent},
 	}, {
 		name: "a deletion that returns into one struct",
 		run: statement(func(session *gorm.DB) *gorm.DB {
 			return session.Model(&[]User{}).Clauses(clause.Returning{}).Where("name = 'old'").Delete(&User{})
 		}),
-		fails: "clause.Returning",
-		want:  unchanged,
+		want: []string{absent, absent, absent},
 	}, {
-		name:  "a deletion by a list of IDs",
-		run:   statement(func(session *gorm.DB) *gorm.DB { return session.Delete(&[]User{}, []string{"1", "2"}) }),
-		fails: "clause.Returning",
-		want:  unchanged,
+		name: "a deletion by a list of IDs",
+		run:  statement(func(session *gorm.DB) *gorm.DB { return session.Delete(&[]User{}, []string{"1", "2"}) }),
+		want: []string{absent, absent, absent},
 	}, {
 		name: "Create from a map",
 		run: statement(func(session *gorm.DB) *gorm.DB {
@@ -257,8 +251,7 @@ func TestGormWrites(t *testing.T) {
 				return session.Model(&Family{ID: "old"}).Association("Users").Clear()
 			})
 		},
-		fails: "clause.Returning",
-		want:  unchanged,
+		want: []string{"", "", absent},
 	}} {
 		t.Run(test.name, func(t *testing.T) {
 			s := start(t, server, 0)
@@ -274,7 +267,7 @@ func TestGormWrites(t *testing.T) {
 }
 
 func TestFailures(t *testing.T) {
-	server := postgrestest.Start(t)
+	server := startPostgres(t)
 	for library, update := range map[string]func(context.Context) error{
 		"sql":  func(ctx context.Context) error { return rename(ctx, "1", "new") },
 		"GORM": func(ctx context.Context) error { return save(ctx, &User{"1", "new"}) },
@@ -340,7 +333,7 @@ func TestFailures(t *testing.T) {
 
 // The server may finish a commit after the driver has given up, and so after the invalidation.
 func TestSourceLagCoversALateCommit(t *testing.T) {
-	server := postgrestest.Start(t)
+	server := startPostgres(t)
 	for sourceLag, want := range map[time.Duration]string{0: "old", 10 * time.Minute: "new"} {
 		t.Run(sourceLag.String(), func(t *testing.T) {
 			s := start(t, server, sourceLag)

@@ -1,4 +1,4 @@
-// Package aftercommit_test runs the recipe of docs/after-commit.md on PostgreSQL.
+// Package aftercommit_test runs the recipe of docs/after-commit.md on PostgreSQL and MariaDB.
 // This file holds the page's Go blocks, and the names that they use.
 package aftercommit_test
 
@@ -6,10 +6,13 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"gorm.io/gorm"
+	"gorm.io/gorm/clause"
 
 	"github.com/go-nearcache/nearcache"
 )
@@ -79,40 +82,87 @@ func rename(ctx context.Context, id, name string) error {
 func register(orm *gorm.DB) error {
 	const commit = "gorm:commit_or_rollback_transaction"
 	return errors.Join(
+		orm.Callback().Update().Before("gorm:update").Register("cache:select", selectUsers),
+		orm.Callback().Delete().Before("gorm:delete").Register("cache:select", selectUsers),
 		orm.Callback().Create().Before(commit).Register("cache", recordUsers),
 		orm.Callback().Update().Before(commit).Register("cache", recordUsers),
 		orm.Callback().Delete().Before(commit).Register("cache", recordUsers))
 }
 
-func recordUsers(tx *gorm.DB) {
-	unchanged := tx.RowsAffected == 0 && tx.Error == nil
-	if unchanged || tx.Statement.Table != "users" || !tx.Statement.ReflectValue.IsValid() {
+// selectUsers finds the rows that an update or a deletion is about to change.
+func selectUsers(tx *gorm.DB) {
+	if tx.Error != nil || tx.Statement.Table != "users" {
 		return
 	}
-	var users []User
-	switch model := tx.Statement.ReflectValue.Interface().(type) {
-	case User:
-		clauses := tx.Statement.Clauses
-		if clauses["INSERT"].Name != "" || clauses["RETURNING"].Name == "" { // otherwise GORM counts one row only
-			users = []User{model}
-		}
-	case []User:
-		users = model
-	case []*User:
-		for _, user := range model {
-			users = append(users, *user)
-		}
+	ids, complete := modelIDs(tx)
+	where, hasWhere := tx.Statement.Clauses["WHERE"]
+	_, joins := tx.Statement.Clauses["FROM"]
+	switch {
+	case complete:
+	case joins && tx.Statement.ReflectValue.Kind() == reflect.Slice: // Returning must name the rows
+	case hasWhere:
+		ids = lockUsers(tx, where.Expression)
+	case tx.AllowGlobalUpdate:
+		ids = lockUsers(tx)
+	}
+	tx.InstanceSet("cache:ids", ids)
+}
+
+// recordUsers records the statement's keys, and fails if it has changed more rows than those.
+func recordUsers(tx *gorm.DB) {
+	unchanged := tx.RowsAffected == 0 && tx.Error == nil
+	if unchanged || tx.Statement.Table != "users" {
+		return
+	}
+	ids, complete := modelIDs(tx) // now with generated IDs, and those of Returning
+	if selected, ok := tx.InstanceGet("cache:ids"); ok {
+		ids = append(ids, selected.([]string)...)
+	}
+	slices.Sort(ids)
+	ids = slices.Compact(ids)
+
+	known := tx.RowsAffected <= int64(len(ids))
+	_, upserts := tx.Statement.Clauses["ON CONFLICT"]
+	if !known && upserts && complete { // MySQL counts an updated row twice
+		known = len(lockUsers(tx, gorm.Expr("id IN ?", ids))) == len(ids)
+	}
+	if !known {
+		_ = tx.AddError(errors.New("unknown users changed: pass Users with IDs, or &[]User{} with clause.Returning"))
 	}
 	var keys []string
-	for _, user := range users {
-		if user.ID != "" {
-			keys = append(keys, "user:"+user.ID)
-		}
-	}
-	if tx.RowsAffected > int64(len(keys)) {
-		_ = tx.AddError(errors.New("unknown users changed: use &[]User{} with clause.Returning"))
+	for _, id := range ids {
+		keys = append(keys, "user:"+id)
 	}
 	_ = tx.AddError(changed(tx.Statement.Context, keys...))
+}
+
+// modelIDs returns the IDs in the statement's model. complete means that it has users, and each has an ID.
+func modelIDs(tx *gorm.DB) (ids []string, complete bool) {
+	if !tx.Statement.ReflectValue.IsValid() {
+		return nil, false
+	}
+	switch model := tx.Statement.ReflectValue.Interface().(type) {
+	case User:
+		ids = append(ids, model.ID)
+	case []User:
+		for _, user := range model {
+			ids = append(ids, user.ID)
+		}
+	case []*User:
+		for _, user := range model {
+			ids = append(ids, user.ID)
+		}
+	}
+	complete = len(ids) > 0 && !slices.Contains(ids, "")
+	return slices.DeleteFunc(ids, func(id string) bool { return id == "" }), complete
+}
+
+// lockUsers selects the matching IDs FOR UPDATE, in the statement's transaction.
+func lockUsers(tx *gorm.DB, where ...clause.Expression) (ids []string) {
+	query := tx.Session(&gorm.Session{NewDB: true}).Unscoped().Model(&User{}).Clauses(where...)
+	query.Statement.TableExpr = tx.Statement.TableExpr // as in Table("tenant.users")
+	_ = tx.AddError(query.Clauses(clause.Locking{Strength: "UPDATE"}).Pluck("id", &ids).Error)
+	return ids
 }
 
 func save(ctx context.Context, user *User) error {

@@ -8,15 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/stdlib"
-	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
@@ -37,18 +33,16 @@ type service struct {
 }
 
 // start sets the variables of the recipe, so its tests cannot run in parallel.
-func start(t *testing.T, server *postgrestest.Server, sourceLag time.Duration) *service {
+func start(t *testing.T, server database, sourceLag time.Duration) *service {
 	s := &service{t: t, faults: nearcachetest.NewFaults(t), commit: driver.Tx.Commit}
 
-	connection, err := pgx.ParseConfig(server.URL())
-	harness.Check(t, err)
-	db = sql.OpenDB(connector{stdlib.GetConnector(*connection), s})
+	db = sql.OpenDB(connector{server.connector, s})
 	t.Cleanup(func() { _ = db.Close() })
-	_, err = db.Exec(`DROP TABLE IF EXISTS users;
-		CREATE TABLE users (id text PRIMARY KEY, name text);
+	_, err := db.Exec(`DROP TABLE IF EXISTS users;
+		CREATE TABLE users (id varchar(9) PRIMARY KEY, name varchar(9));
 		INSERT INTO users VALUES ('1', 'old'), ('2', 'old')`)
 	harness.Check(t, err)
-	orm, err = gorm.Open(postgres.New(postgres.Config{Conn: db}), &gorm.Config{Logger: logger.Discard})
+	orm, err = gorm.Open(server.dialector(db), &gorm.Config{Logger: logger.Discard})
 	harness.Check(t, err)
 	harness.Check(t, register(orm))
 
@@ -98,16 +92,24 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return conn{inner.(*stdlib.Conn), c.service}, nil
+	return conn{inner.(driverConn), c.service}, nil
+}
+
+type driverConn interface {
+	driver.Conn
+	driver.ConnBeginTx
+	driver.ExecerContext
+	driver.QueryerContext
+	driver.SessionResetter
 }
 
 type conn struct {
-	*stdlib.Conn
+	driverConn
 	service *service
 }
 
 func (c conn) BeginTx(ctx context.Context, options driver.TxOptions) (driver.Tx, error) {
-	inner, err := c.Conn.BeginTx(ctx, options)
+	inner, err := c.driverConn.BeginTx(ctx, options)
 	return transaction{inner, c.service}, err
 }
 
