@@ -58,7 +58,7 @@ func definitions(schema string) string {
 
 // SQL returns the script that installs or upgrades the schema, for a migration tool. The script may be run again at any
 // time. Run it with each later version of this package. name is the schema's name; "" means "nearcache". Use one schema
-// for each group of services that shares a Redis.
+// for each Redis deployment and database number.
 //
 // Unlike [Install], the script tries only once to upgrade the outbox, and each table that an earlier release watches.
 func SQL(name string) (string, error) {
@@ -74,6 +74,7 @@ func SQL(name string) (string, error) {
 // Install creates the schema, or upgrades it while writers and relays run. The user needs the CREATE privilege on the database.
 // Several nodes may call Install at once. If the schema is current, Install blocks neither readers nor writers.
 // It then also succeeds for a role that does not own the schema. Only the owner can upgrade it.
+// Install refuses a schema in which the program has a table with one of this package's names, such as outbox.
 //
 // Install also converts the triggers of tables that an earlier release watches, one table per transaction. It waits at
 // most 250 ms at a time for a table's lock. A table that stays busy, or that the user does not own, keeps its working

@@ -4,6 +4,35 @@
 -- Each of them checks its caller, except the triggers, announce, announce_prefix and problems, which the EXECUTE privilege guards.
 CREATE SCHEMA IF NOT EXISTS nearcache;
 
+-- CREATE TABLE IF NOT EXISTS would adopt a program's table of the same name. So an existing table must have the columns that
+-- identify ours in every format. A schema with relay_check already has all tables.
+DO $$
+DECLARE
+	taken pg_catalog.text;
+BEGIN
+	SELECT ours.name INTO taken
+	FROM (VALUES
+		('outbox', 'id key prefix announced'),
+		('claims', 'prefix kind renewed'),
+		('unclaimed', 'announced parked duplicate'),
+		('returns', 'prefixes after_id stepped'),
+		('handoffs', 'claim key announced'),
+		('sweeps', 'prefix pattern leased_until'),
+		('sweep_places', 'sweep origin after_id'),
+		('pollers', 'service relay leased_until'),
+		('incarnations', 'token'),
+		('watches', 'relation templates trigger_function'),
+		('trigger_versions', 'relation versions'),
+		('checks', 'relay compared digest')
+	) ours (name, columns), pg_catalog.to_regclass('nearcache.' || ours.name) existing
+	WHERE existing IS NOT NULL AND NOT pg_catalog.string_to_array(ours.columns, ' ')::pg_catalog.name[]
+		<@ ARRAY(SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = existing);
+	IF FOUND AND pg_catalog.to_regproc('nearcache.relay_check') IS NULL THEN
+		RAISE duplicate_table USING MESSAGE = pg_catalog.format(
+			'nearcache.%s already exists, and is not a table of this library: install into a separate schema', taken);
+	END IF;
+END $$;
+
 -- The keys of committed changes, until a relay has invalidated them. Relays of format 1 read this table, so its columns stay.
 CREATE TABLE IF NOT EXISTS nearcache.outbox (
 	id        bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
