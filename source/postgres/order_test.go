@@ -166,10 +166,21 @@ func TestKeysAfterAFailedOneAreRepeated(t *testing.T) {
 func TestHandoffsKeepTheOrderOfTemplates(t *testing.T) {
 	s := newShop(t, 1200)
 	own := s.relay()
-	check(t, own.store.Register(t.Context(), []internal.Claim{{Prefix: "page:"}, {Prefix: "price:", Kind: internal.Lag}}))
+	claims := []internal.Claim{{Prefix: "page:"}, {Prefix: "price:"}, {Prefix: "price:", Kind: internal.Lag}}
+	check(t, own.store.Register(t.Context(), claims))
 	run(t, s.pool, `UPDATE prices SET id = id`)
 	newDriver(t, s.pool, "user:").drain()
 	s.drain(own, "handoffs", 1200)
+}
+
+// The relay of the prices also gets the pages, although it does not claim them.
+func TestHandoffsIncludeLaterTemplates(t *testing.T) {
+	s := newShop(t, 1)
+	own := newDriver(t, s.pool, "user:")
+	check(t, own.store.Register(t.Context(), []internal.Claim{{Prefix: "price:", Kind: internal.Lag}}))
+	run(t, s.pool, `UPDATE prices SET id = id`)
+	newDriver(t, s.pool, "page:").drain()
+	s.drain(own, "handoffs", 1)
 }
 
 // Two relays lease sweeps, and the later lease ends first.

@@ -34,6 +34,16 @@ BEGIN
 		AND (kind <> '' OR NOT EXISTS (SELECT FROM nearcache.claims WHERE id = ANY (held) AND kind = ''));
 END $$;
 
+-- handoff_claims adds the plain claims of other running services, which renew them every minute. Only a service's own client
+-- repeats a deletion that Redis has lost, and it may use another Redis. Health does not report changes that wait for these claims.
+CREATE OR REPLACE FUNCTION nearcache.handoff_claims(held bigint[]) RETURNS SETOF nearcache.claims
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+BEGIN
+	RETURN QUERY SELECT * FROM nearcache.claims_of_others(held)
+	UNION SELECT * FROM nearcache.claims
+	WHERE id NOT IN (SELECT unnest(held)) AND isfinite(renewed) AND renewed > now() - interval '3 minutes';
+END $$;
+
 -- is_claimed and is_mine select the sweeps that some relay can work on, and that this one can.
 CREATE OR REPLACE FUNCTION nearcache.is_claimed(sweep nearcache.sweeps) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -105,20 +115,21 @@ END $$;
 
 -- relay_settle routes what relay_remove or relay_take returned. The outcome of each row is 'delivered', 'failed', or 'skipped' for a prefix or an unclaimed key.
 -- It is 'swept' for a claimed prefix that relay_add_sweeps has handled.
+-- Nested loops are off, so that no plan compares each key of a batch with every other.
 CREATE OR REPLACE FUNCTION nearcache.relay_settle(held bigint[], keys text[], prefixes boolean[], times timestamptz[], claims bigint[], outcomes text[])
 RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_nestloop = off SET jit = off AS $$
 DECLARE
 	others bigint[];
 BEGIN
 	PERFORM nearcache.require_relay();
-	others := ARRAY(SELECT id FROM nearcache.claims_of_others(held));
+	others := ARRAY(SELECT id FROM nearcache.handoff_claims(held));
 	IF others <> '{}' THEN
-		-- A claim also gets the keys of a table's later templates, because their loaders may read the claim's cache.
+		-- A claim that this relay cannot serve also gets the keys of a table's later templates, whose loaders may read its cache.
 		WITH later AS MATERIALIZED (
 			SELECT DISTINCT c.id AS claim, unnest(w.prefixes[p.n + 1:]) AS prefix
-			FROM nearcache.watches w, unnest(w.prefixes) WITH ORDINALITY p (prefix, n), nearcache.claims c
-			WHERE c.id = ANY (others) AND starts_with(p.prefix, c.prefix)
+			FROM nearcache.watches w, unnest(w.prefixes) WITH ORDINALITY p (prefix, n), nearcache.claims_of_others(held) c
+			WHERE starts_with(p.prefix, c.prefix)
 		), wanted (key, claim) AS (
 			SELECT * FROM nearcache.claims_covering(keys)
 			UNION SELECT k COLLATE "default", claim FROM later, unnest(keys) k WHERE starts_with(k, prefix)
@@ -158,7 +169,7 @@ BEGIN
 	RETURN EXISTS (SELECT FROM nearcache.sweeps s WHERE leased_until <= now() AND nearcache.is_mine(s, held));
 END $$;
 
--- relay_lease_sweep leases the candidate that has waited longest for a step. Other services' claims that need more get their own sweeps.
+-- relay_lease_sweep leases the candidate that has waited longest for a step. Other services' claims get their own sweeps.
 CREATE OR REPLACE FUNCTION nearcache.relay_lease_sweep(held bigint[], me text, lease interval, candidates bigint[])
 RETURNS TABLE (id bigint, prefix text, pattern text, scopes text[], progress text, is_first boolean)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
@@ -182,7 +193,7 @@ BEGIN
 	IF sweep.claim IS NULL AND sweep.service IS DISTINCT FROM held THEN
 		INSERT INTO nearcache.sweeps (prefix, pattern, claim, announced)
 		SELECT greatest(sweep.prefix, c.prefix), sweep.pattern, c.id, sweep.announced
-		FROM nearcache.claims_of_others(held) c WHERE c.id IN (SELECT id FROM nearcache.claims_overlapping(sweep.prefix));
+		FROM nearcache.handoff_claims(held) c WHERE c.id IN (SELECT id FROM nearcache.claims_overlapping(sweep.prefix));
 	END IF;
 	RETURN QUERY SELECT sweep.id, sweep.prefix, sweep.pattern,
 		ARRAY(SELECT c.prefix FROM nearcache.claims_overlapping(sweep.prefix) c WHERE sweep.claim IS NULL OR c.id = sweep.claim AND c.kind NOT LIKE '%tagged%'),
