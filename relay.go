@@ -32,7 +32,8 @@ type SourceStats struct {
 	// Unclaimed counts the changes to keys of no known cache, up to 10,000. Those changes are not delivered.
 	Unclaimed int `json:"unclaimed"`
 
-	// Problems are faults of the set-up, such as a watched table that has lost its trigger. Each names its remedy.
+	// Problems are faults of the set-up, such as a watched table that has lost its trigger, or a cache that has lost
+	// its template. Each names its remedy.
 	Problems []string `json:"problems,omitempty"`
 }
 
@@ -55,7 +56,7 @@ func (s SourceStats) reason() string {
 }
 
 // A relayClient is the view of a Client for the relays of package source, which turn a database's changes into
-// invalidations. It implements relay.Client.
+// invalidations. It implements relay.Client and relay.CacheLister.
 type relayClient client
 
 // self lets extension.RelayClientOf find the Client, also inside a user's type that embeds it.
@@ -95,6 +96,23 @@ func (c *relayClient) Claims() (claims []relay.Claim) {
 		return cmp.Or(strings.Compare(a.Prefix, b.Prefix), strings.Compare(a.Kind, b.Kind))
 	})
 	return claims
+}
+
+func (c *relayClient) Caches() (caches []relay.Cache) {
+	omitted := map[string]bool{"": true} // AllKeys does not say which keys are cached
+	for _, entry := range c.node.Caches.All() {
+		prefixes := []string{entry.Prefix}
+		if typed, ok := entry.Member.(*member); !ok {
+			prefixes = c.options.Prefixes // a drop-in client
+		} else if t := typed.asTagged(); t != nil {
+			prefixes = []string{t.prefix()}
+			omitted[t.prefix()+tagsPrefix] = true
+		}
+		for _, prefix := range prefixes {
+			caches = append(caches, relay.Cache{Name: entry.Name, Prefix: prefix, Serial: entry.Serial})
+		}
+	}
+	return slices.DeleteFunc(caches, func(cache relay.Cache) bool { return omitted[cache.Prefix] })
 }
 
 func (c *relayClient) Step(ctx context.Context, sweep *relay.Sweep, deadline time.Time) (err error) {

@@ -36,7 +36,8 @@ type Options struct {
 	DeliveryTimeout time.Duration
 
 	// Logger gets a line when deliveries begin to fail, and one when they succeed again. It also gets the cause and the
-	// count when keys are deleted by a template's pattern. Default slog.Default().
+	// count when keys are deleted by a template's pattern, and a warning when a cache loses its last template.
+	// Default slog.Default().
 	Logger *slog.Logger
 }
 
@@ -98,6 +99,7 @@ const (
 	sweeping
 	monitoring
 	housekeeping
+	readingTemplates
 	activities
 )
 

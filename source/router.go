@@ -75,6 +75,7 @@ func (r *router) register(ctx context.Context) error {
 	}
 	r.claims.Store(&claims)
 	if r.registered.IsZero() {
+		r.startTemplateMonitor(ctx)
 		r.running.Go(func() { r.sweep(ctx) })
 		r.running.Go(func() { r.monitor(ctx) })
 		if store, ok := r.store.(relay.Housekeeper); ok {

@@ -19,10 +19,12 @@ type Set struct {
 // A Member is one relay of a Set.
 type Member struct {
 	CachesChanged background.Signal // signaled when the client opens a cache, so the relay registers its prefix
+	TemplatesDue  background.Signal // likewise, so the relay notes the templates of that cache
 
-	set    *Set
-	status Status
-	err    string
+	set           *Set
+	status        Status
+	lostTemplates []string
+	err           string
 }
 
 // Stats sums up the relays of a Set. nearcache.SourceStats documents the fields.
@@ -37,7 +39,7 @@ type Stats struct {
 
 // Join adds a relay.
 func (s *Set) Join() *Member {
-	m := &Member{CachesChanged: background.NewSignal(), set: s}
+	m := &Member{CachesChanged: background.NewSignal(), TemplatesDue: background.NewSignal(), set: s}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.members = append(s.members, m)
@@ -50,6 +52,7 @@ func (s *Set) CachesChanged() {
 	defer s.mu.Unlock()
 	for _, m := range s.members {
 		m.CachesChanged.Give()
+		m.TemplatesDue.Give()
 	}
 }
 
@@ -65,6 +68,7 @@ func (s *Set) Stats() Stats {
 		stats.Error = cmp.Or(stats.Error, m.err)
 		stats.Unclaimed += m.status.Unclaimed
 		stats.Problems = append(stats.Problems, m.status.Problems...)
+		stats.Problems = append(stats.Problems, m.lostTemplates...)
 	}
 	return stats
 }
@@ -74,6 +78,13 @@ func (m *Member) SetStatus(status Status) {
 	m.set.mu.Lock()
 	defer m.set.mu.Unlock()
 	m.status = status
+}
+
+// SetLostTemplates records a problem for each cache that has lost its last template.
+func (m *Member) SetLostTemplates(problems []string) {
+	m.set.mu.Lock()
+	defer m.set.mu.Unlock()
+	m.lostTemplates = problems
 }
 
 // SetError records why the relay is failing, or nil if it works. It adds failures to the set's total.

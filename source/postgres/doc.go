@@ -39,12 +39,18 @@
 //
 // # Several services
 //
-// Use one schema for the services that share a Redis or a bus, and run a relay in each. Their relays need ACL
-// permissions for each other's prefixes.
+// Use one schema for each Redis deployment and database number, or for each bus. Run a relay in each service. The relays
+// of a schema delete each other's keys in their own Redis, so they need ACL permissions for each other's prefixes.
 //
 // A relay records its client's prefixes in the table nearcache.claims. Each such row is a claim. Any relay may delete
 // the keys under a claimed prefix, until 30 days after the claim's last relay has stopped. Changes of keys that nobody
 // claims wait in nearcache.unclaimed for an hour.
+//
+// A relay that deletes another service's keys also hands them to that service, whose client repeats deletions after a
+// failover of Redis. That ends three minutes after the service has last renewed its claim, and the waiting changes
+// expire after an hour. Health reports that wait only if all of the relay's own claims need more than a deletion, as
+// with RequireBus. Services with the same prefix share one claim, and only one of them gets each change. A manual claim
+// gets no handoffs.
 //
 // A service without a relay, or a drop-in client with AllKeys, needs a manual claim. All relays of the schema must then
 // have Redis, because a relay with only a bus would consume these changes:
@@ -59,6 +65,14 @@
 // If a release of your service changes one of these settings, the previous release's claim remains. Changes then also
 // wait for that claim's relay, which is gone. Health reports them for up to an hour, and the report then ends by
 // itself.
+//
+// # Lost templates
+//
+// The function watch replaces all templates of a table. A relay reports an open cache of its client that had a template,
+// and now has none in the relay's schema. A template counts for the open cache with the longest prefix that it begins
+// with, so another service's user:card:{id} hides the loss of user:{id}. A template also counts for a prefix that
+// contains a column's value, as app:{tenant}:user:{id} does for app:acme:user:. A drop-in client counts as one cache for
+// each of the client's prefixes, except AllKeys.
 //
 // # Order
 //

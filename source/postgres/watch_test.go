@@ -283,7 +283,7 @@ func TestGrantsOfTheGuideSuffice(t *testing.T) {
 		`SELECT nearcache.relay_claim('{j}', '{""}')`, `SELECT nearcache.relay_elect('{}', '', '1s')`, `SELECT nearcache.relay_expire('all sweeps', '{1}')`,
 		`SELECT nearcache.relay_lease_sweep('{}', '', '1s', '{1}')`, `SELECT nearcache.relay_look('{outbox}', '{}', 1)`, `SELECT nearcache.relay_problems()`,
 		`SELECT nearcache.relay_prune()`, `SELECT nearcache.relay_remove('outbox', '{}', '{1}')`, `SELECT nearcache.relay_return(0, 1)`,
-		`SELECT nearcache.relay_scan('outbox', '{}', 0, 1, 0, 1)`, `SELECT nearcache.relay_writers('outbox')`,
+		`SELECT nearcache.relay_scan('outbox', '{}', 0, 1, 0, 1)`, `SELECT nearcache.relay_writers('outbox')`, `SELECT nearcache.relay_templates()`,
 		`SELECT nearcache.relay_check('')`, `SELECT nearcache.relay_order('outbox', '{}', '{1}', '{}', '{}')`,
 		`SELECT nearcache.relay_add_sweeps('{}', '{}', '{}', '{}')`, `SELECT nearcache.relay_lease_in_order('{}', '', '1s', '{1}')`,
 	} {

@@ -1,0 +1,22 @@
+-- Early schemas of format 4 lack relay_templates and handoff_claims. Their privileges are also set only once.
+DO $$
+DECLARE
+	owner pg_catalog.regrole := (SELECT proowner FROM pg_catalog.pg_proc WHERE oid = 'nearcache.relay_settle'::pg_catalog.regproc);
+BEGIN
+	IF pg_catalog.to_regproc('nearcache.relay_templates') IS NOT NULL THEN
+		RETURN;
+	END IF;
+
+	-- relay_templates lists the templates of the watched tables. A dropped table stays in watches, and is left out.
+	CREATE FUNCTION nearcache.relay_templates() RETURNS TABLE (watched text, template text)
+	LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $body$
+	BEGIN
+		PERFORM nearcache.require_relay();
+		RETURN QUERY SELECT w.relation::text, unnest(w.templates) FROM nearcache.watches w
+		WHERE EXISTS (SELECT FROM pg_class WHERE oid = w.relation OFFSET 0) ORDER BY w.schema_name, w.table_name;
+	END $body$;
+
+	GRANT EXECUTE ON FUNCTION nearcache.relay_templates TO PUBLIC;
+	EXECUTE pg_catalog.format('ALTER FUNCTION nearcache.relay_templates OWNER TO %s', owner);
+	EXECUTE pg_catalog.format('ALTER FUNCTION nearcache.handoff_claims OWNER TO %s', owner);
+END $$;
