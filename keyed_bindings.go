@@ -1,0 +1,229 @@
+package nearcache
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/errs"
+)
+
+// keyedCalls implement the methods of a Keyed. Go compiles a generic method in every package that uses its type, but
+// these closures only in the package that calls NewKeyed: see cacheCore.
+type keyedCalls[K comparable, V any] struct {
+	get         func(context.Context, K, []ReadOption) (V, error)
+	getFunc     func(context.Context, K, func(context.Context, K) (V, error), []ReadOption) (V, error)
+	getItem     func(context.Context, K, []ReadOption) (Item[V], error)
+	getItemFunc func(context.Context, K, func(context.Context, K) (V, error), []ReadOption) (Item[V], error)
+	getMany     func(context.Context, []K, []ReadOption) (map[K]V, error)
+	warm        func(context.Context, iter.Seq[K], BulkOptions) error
+
+	set     func(context.Context, K, V, []WriteOption) error
+	setMany func(context.Context, map[K]V, []WriteOption) error
+	update  func(context.Context, K, func(V, bool) (V, error), []WriteOption) (V, error)
+
+	delete     func(context.Context, K) error
+	deleteMany func(context.Context, []K) error
+	invalidate func(context.Context, []K) error
+}
+
+// typedMethods are the methods of Cache that Items lacks, and that name the value type.
+type typedMethods[V any] interface {
+	GetFunc(context.Context, string, func(context.Context, string) (V, error), ...ReadOption) (V, error)
+	GetItem(context.Context, string, ...ReadOption) (Item[V], error)
+	GetItemFunc(context.Context, string, func(context.Context, string) (V, error), ...ReadOption) (Item[V], error)
+	SetMany(context.Context, map[string]V, ...WriteOption) error
+	Update(context.Context, string, func(V, bool) (V, error), ...WriteOption) (V, error)
+}
+
+// untypedMethods are the remaining methods of Cache.
+type untypedMethods interface {
+	Warm(context.Context, iter.Seq[string], BulkOptions) error
+	Touch(context.Context, string, ...WriteOption) error
+	DeleteMany(context.Context, []string) error
+	Clear(context.Context, BulkOptions) (int64, error)
+	Explain(context.Context, string) Explanation
+	Events(context.Context, int) <-chan Event
+	SetBypass(Bypass)
+	Bypass() Bypass
+	Name() string
+	Close(context.Context) error
+}
+
+// bindItems sets the calls that need only Items.
+func bindItems[K comparable, V any](c *keyedCalls[K, V], cache Items[V]) {
+	c.get = func(ctx context.Context, key K, options []ReadOption) (value V, err error) {
+		text, err := keycodec.Format(key)
+		if err != nil {
+			return value, err
+		}
+		return cache.Get(ctx, text, options...)
+	}
+	c.getMany = func(ctx context.Context, keys []K, options []ReadOption) (map[K]V, error) {
+		texts, err := keycodec.FormatAll(keys)
+		if err != nil {
+			return nil, err
+		}
+		found, err := cache.GetMany(ctx, texts, options...)
+		items := make(map[K]V, len(found))
+		for i, text := range texts {
+			if value, ok := found[text]; ok {
+				items[keys[i]] = value
+			}
+		}
+		return items, err
+	}
+	c.set = func(ctx context.Context, key K, value V, options []WriteOption) error {
+		text, err := keycodec.Format(key)
+		if err != nil {
+			return err
+		}
+		return cache.Set(ctx, text, value, options...)
+	}
+	c.delete = func(ctx context.Context, key K) error {
+		text, err := keycodec.Format(key)
+		if err != nil {
+			return err
+		}
+		return cache.Delete(ctx, text)
+	}
+	c.invalidate = func(ctx context.Context, keys []K) error {
+		texts, err := keycodec.FormatAll(keys)
+		if err != nil {
+			return err
+		}
+		return cache.Invalidate(ctx, texts...)
+	}
+}
+
+// bindOthers sets the remaining calls, and returns the methods for wholeCache. All fail unless the cache has every
+// method of Cache.
+func bindOthers[K comparable, V any](c *keyedCalls[K, V], cache Items[V]) untypedMethods {
+	typed, hasTyped := cache.(typedMethods[V])
+	untyped, unsupported := untypedMethodsOf(cache, hasTyped)
+	format := func(key K) (string, error) {
+		if unsupported != nil {
+			return "", unsupported
+		}
+		return keycodec.Format(key)
+	}
+	adapt := func(load func(context.Context, K) (V, error)) func(context.Context, string) (V, error) {
+		if load == nil {
+			return nil
+		}
+		return LoadKeyed(load)
+	}
+	c.getFunc = func(
+		ctx context.Context, key K, load func(context.Context, K) (V, error), options []ReadOption,
+	) (value V, err error) {
+		text, err := format(key)
+		if err != nil {
+			return value, err
+		}
+		return typed.GetFunc(ctx, text, adapt(load), options...)
+	}
+	c.getItem = func(ctx context.Context, key K, options []ReadOption) (item Item[V], err error) {
+		text, err := format(key)
+		if err != nil {
+			return item, err
+		}
+		return typed.GetItem(ctx, text, options...)
+	}
+	c.getItemFunc = func(
+		ctx context.Context, key K, load func(context.Context, K) (V, error), options []ReadOption,
+	) (item Item[V], err error) {
+		text, err := format(key)
+		if err != nil {
+			return item, err
+		}
+		return typed.GetItemFunc(ctx, text, adapt(load), options...)
+	}
+	c.setMany = func(ctx context.Context, items map[K]V, options []WriteOption) error {
+		if unsupported != nil {
+			return unsupported
+		}
+		byText := make(map[string]V, len(items))
+		for key, value := range items {
+			text, err := keycodec.Format(key)
+			if err != nil {
+				return err
+			}
+			byText[text] = value
+		}
+		return typed.SetMany(ctx, byText, options...)
+	}
+	c.update = func(
+		ctx context.Context, key K, change func(V, bool) (V, error), options []WriteOption,
+	) (value V, err error) {
+		text, err := format(key)
+		if err != nil {
+			return value, err
+		}
+		return typed.Update(ctx, text, change, options...)
+	}
+	c.deleteMany = func(ctx context.Context, keys []K) error {
+		texts, err := keycodec.FormatAll(keys)
+		return orFailing(untyped, err).DeleteMany(ctx, texts)
+	}
+	c.warm = func(ctx context.Context, keys iter.Seq[K], options BulkOptions) error {
+		return warmEncoded(ctx, untyped, options, func(yield func(string, error) bool) {
+			keys(func(key K) bool { return yield(keycodec.Format(key)) })
+		})
+	}
+	return untyped
+}
+
+// warmEncoded warms the keys that could be encoded. Its error includes that of the first other key.
+func warmEncoded(ctx context.Context, cache untypedMethods, options BulkOptions, keys iter.Seq2[string, error]) error {
+	var invalid error
+	valid := func(yield func(string) bool) {
+		for text, err := range keys {
+			if err != nil {
+				invalid = cmp.Or(invalid, err)
+			} else if !yield(text) {
+				return
+			}
+		}
+	}
+	err := cache.Warm(ctx, valid, options)
+	return errs.Join(err, invalid)
+}
+
+// untypedMethodsOf returns the untypedMethods of a cache. If the cache lacks one of them, or its typedMethods, it
+// returns an error, and methods that fail with that error.
+func untypedMethodsOf(cache any, hasTyped bool) (untypedMethods, error) {
+	if untyped, ok := cache.(untypedMethods); ok && hasTyped {
+		return untyped, nil
+	}
+	err := fmt.Errorf("nearcache: %w: this method of Keyed needs every method of Cache, and %T lacks some: "+
+		"give NewKeyed a *Cache, a *Tagged, or a type that embeds one", errors.ErrUnsupported, cache)
+	return failing{err}, err
+}
+
+// orFailing returns cache if err is nil, and otherwise methods that fail with err.
+func orFailing(cache untypedMethods, err error) untypedMethods {
+	if err != nil {
+		return failing{err}
+	}
+	return cache
+}
+
+// failing are untypedMethods that report an error.
+type failing struct{ err error }
+
+func (f failing) Warm(context.Context, iter.Seq[string], BulkOptions) error { return f.err }
+func (f failing) Touch(context.Context, string, ...WriteOption) error       { return f.err }
+func (f failing) DeleteMany(context.Context, []string) error                { return f.err }
+func (f failing) Clear(context.Context, BulkOptions) (int64, error)         { return 0, f.err }
+func (f failing) Close(context.Context) error                               { return f.err }
+func (f failing) Events(context.Context, int) <-chan Event                  { panic(f.err) }
+func (f failing) SetBypass(Bypass)                                          { panic(f.err) }
+func (failing) Bypass() Bypass                                              { return 0 }
+func (failing) Name() string                                                { return "" }
+
+func (f failing) Explain(context.Context, string) Explanation {
+	return Explanation{Remote: RemoteExplanation{Err: f.err}}
+}
