@@ -21,11 +21,6 @@ func (r *read) usesConnection() bool {
 	return r.plan.mayLoadAlone() && r.loadsOnConnection()
 }
 
-// loadsOnConnection reports whether the loader is known to take the reader's transaction or connection.
-func (r *read) loadsOnConnection() bool {
-	return r.plan.origin == nil && r.Contexts.Any() && r.borrow().UsesConnection()
-}
-
 // waitsForOthers reports whether a key's flight depends on another reader's load. The channel is closed when the answer
 // may have changed.
 func (r *read) waitsForOthers(s *keyRead) (bool, <-chan struct{}) {

@@ -1,6 +1,7 @@
 package readthrough
 
 import (
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -61,5 +62,20 @@ func (c *Counts) countPush(evicted bool) {
 	c.Announced.Add(1)
 	if !evicted {
 		c.Unheld.Add(1)
+	}
+}
+
+// LoadsShed returns how many loader calls Config.MaxOrphanedLoads has cancelled.
+func (p *Pipeline) LoadsShed() uint64 { return p.readerCounts.Shed() }
+
+func (p *Pipeline) noteUnstored(k localcache.Key, refusal error) {
+	p.Counts.Unstored.Add(1)
+	switch {
+	case errors.Is(refusal, errBusDown):
+		p.Rejections.note(k, "the bus was down, so the load was kept only for Options.MaxStaleness")
+	case refusal != nil:
+		p.Rejections.note(k, "Redis did not store what was loaded: "+refusal.Error())
+	default:
+		p.Rejections.note(k, "the key was written while it was loaded")
 	}
 }

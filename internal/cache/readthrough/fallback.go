@@ -9,7 +9,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -67,11 +66,6 @@ type Observation struct {
 }
 
 var errSlowLoad = errors.New("nearcache: Redis or the load took longer than FailSafe.SoftTimeout or the deadline of the read, and goes on")
-
-// mayPause reports whether FailSafe.RetryAfter may skip this read's loader after a failed load. A read that accepts no
-// last good value, such as a Fresh read, would then return that old failure. So such a read calls the loader if the
-// failure may have been only another reader's deadline.
-func (r *read) mayPause(last LastGood) bool { return r.plan.fallsBack || !last.Doubtful }
 
 // staysForLoad lifts FailSafe.SoftTimeout for a reader whose load would be cancelled when the reader returns, and
 // reports whether it did. If each such reader left early with the last good value, a slow item would never be loaded.
@@ -183,26 +177,4 @@ func (r *read) fallBack() (withheld bool) {
 		s.setAnswer(Result{Value: last.Value, Source: FromLastGood, Stale: true, Age: last.Age, Reason: reason})
 	}
 	return withheld
-}
-
-// mayServe reports whether there is a last good value, and the node is sure enough that its item was not deleted.
-func (r *read) mayServe(key string, last LastGood, asked localcache.Instant) bool {
-	switch {
-	case last.Value.Empty():
-		return false
-	case last.ProvenUntil >= asked.Add(-r.Node.MaxStaleness):
-		return true
-	case last.NeedsProof:
-		return false
-	}
-	// A read with BypassRedis cannot check for missed deletions, so it gets no value that needs the check.
-	return r.plan.asksRedis || !r.Node.Pushes.MustCheck(r.Keys.Prefix, key, localcache.Now().Add(-last.Age))
-}
-
-// expectsFallback reports whether fail-safe can probably answer a flight's readers. That needs a last good value, and a
-// reachable Redis if the value needs a check for missed deletions.
-func (r *read) expectsFallback(f *flight) bool {
-	last := r.FailSafe.Peek(f.Key)
-	redisAnswers := r.plan.asksRedis && f.Data.reply.State != l2.Unavailable
-	return !last.Value.Empty() && (!last.NeedsProof || redisAnswers)
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
-	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // fetch asks Redis for the flights' keys. It ends the flights that Redis answers, and queues the others for the loader.
@@ -347,20 +346,27 @@ func (r *read) countUndecoded(err error) {
 	}
 }
 
-// due reports whether the value in a reply is so close to its expiry that it needs a refresh.
-func (p *Pipeline) due(key string, reply *l2.Reply) bool {
-	at := p.refreshAt(key, reply)
-	return at != 0 && at <= reply.Fetched
+// refreshFetched starts a background refresh if a fetched value is already close to its expiry. Background reads start
+// none, except in the cache of tag generations. A refresh that must run inside the call is left to appendFetched.
+func (r *read) refreshFetched(f *flight) {
+	fs := &f.Data
+	// The refill after a reconnect has no reader, but must extend the TTLs of tag generations too. With per-key
+	// tracking, Redis remembers each node that has fetched a key until the key is written. Extending the TTL is such a
+	// write, and keeps these records from piling up.
+	wanted := r.readerRefreshes() || r.Extends
+	if !wanted || !r.due(fs.key, &fs.reply) || !r.refreshes(r.plan.caller) {
+		return
+	}
+	item := DueItem{fs.key, f.Key, r.refreshAt(fs.key, &fs.reply)}
+	if r.refreshesInCall(r.borrow()) {
+		fs.dueSince.Store(int64(item.Since))
+	} else if r.Refresher.Claim(item) {
+		r.Refresher.Schedule(r.borrow(), []DueItem{item}, r.plan.caller)
+	}
 }
 
-// refreshAt returns when the value in a reply becomes due for a refresh, or 0 for never.
-func (p *Pipeline) refreshAt(key string, reply *l2.Reply) localcache.Instant {
-	if p.Refresher == nil || reply.State != l2.Held || reply.TTL <= 0 { // no TTL, or an unknown TTL
-		return 0
-	}
-	original := p.Expiry.TTL
-	if p.Origins != nil {
-		original = p.Origins.TTL(p.View.Key(key), reply.Fetched, reply.TTL)
-	}
-	return reply.Fetched.Add(reply.TTL - p.Expiry.RefreshWindow(original))
+// readerRefreshes reports whether this is a user's read that starts the refresh of a fetched item.
+func (r *read) readerRefreshes() bool {
+	hasReader := r.plan.foreground && r.plan.origin == nil
+	return hasReader && r.plan.fillsL1 && r.Refresher != nil && r.refreshes(r.plan.caller)
 }

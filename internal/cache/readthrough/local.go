@@ -283,3 +283,10 @@ func (p *Pipeline) markStale(pl *plan, s *keyRead, age time.Duration, reason err
 		p.Counts.LocalStale.Add(1)
 	}
 }
+
+// holdsUnstored reports whether L1 holds a loaded result that Redis has not stored. Reads with a wide enough staleness
+// bound still get that result.
+func (p *Pipeline) holdsUnstored(k localcache.Key) bool {
+	found, info, ok := p.View.PeekValue(k)
+	return ok && found.Unstored && info.State == localcache.Servable
+}

@@ -51,13 +51,6 @@ func (fs *flightState) noteRegistration(ctx context.Context) {
 	}
 }
 
-// endRegistration removes a missing key from Redis's tracking table, if the flight has registered it and set no lease.
-func (p *Pipeline) endRegistration(f *flight) {
-	if f.Data.registeredAbsent.Swap(false) {
-		p.Node.Remote.Registrations.End(p.Keys.Full(f.Data.key))
-	}
-}
-
 // Outdated reports whether the record is a not-found result for a key that Redis does not track, and was fetched before
 // notBefore. Redis sends no invalidation when such a key is created, so the watermark says nothing about the record.
 // notBefore is the later of the read's staleness limit and the server's last fence.

@@ -2,8 +2,10 @@ package readthrough
 
 import (
 	"context"
+	"fmt"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
@@ -85,4 +87,9 @@ func (p *Pipeline) reportStaleHits(ctx context.Context, batch []keyRead) {
 	}
 	span.SetStale(oldest.Option, oldest.Age)
 	span.End(nil)
+}
+
+// staleInput is the error for a read that accepts no stale data, if its loader has read a stale value from a cache.
+func (p *Pipeline) staleInput(stale *inflight.Staleness) error {
+	return fmt.Errorf("nearcache: cache %q: the loader could read one of its inputs only as a stale value: %w", p.Keys.Cache, stale.Reason)
 }

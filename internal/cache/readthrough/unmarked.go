@@ -215,10 +215,3 @@ func unmarkedReply(a *attempt) *l2.Reply {
 	}
 	return new(a.Data.reply)
 }
-
-// holdsUnstored reports whether L1 holds a loaded result that Redis has not stored. Reads with a wide enough staleness
-// bound still get that result.
-func (p *Pipeline) holdsUnstored(k localcache.Key) bool {
-	found, info, ok := p.View.PeekValue(k)
-	return ok && found.Unstored && info.State == localcache.Servable
-}

@@ -1,0 +1,135 @@
+package readthrough
+
+import (
+	"sync/atomic"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
+	"github.com/go-nearcache/nearcache/internal/usercode"
+)
+
+// A flight is the fetch and, if needed, the load of one key.
+type flight = inflight.Flight[flightState]
+
+// A flightState is the pipeline's state of a flight.
+type flightState struct {
+	// These fields never change.
+	key        string            // a copy, because the caller may reuse its memory before the flight ends
+	span       trace.SpanContext // the trace span of the reader that started the flight
+	loaderless bool              // the reader that started the flight has no loader
+	first      *status           // for a hedged load: the status of the delayed flight; otherwise nil
+	probe      probe             // zero unless the flight is that kind of hedged load
+	stealable  bool              // another read may take the load over from this batch's queue: see steal
+
+	// Only the goroutine that currently drives the flight uses these fields.
+	from          *servers.Server
+	beganAt       uint64        // Pipeline.clock at the start; only later loads may answer the flight
+	maxTTL        time.Duration // how long L1 may cache the result: see maxLocalTTL
+	replaces      bool          // L1 holds an older entry, which must be replaced or evicted: see dropReplaced
+	reply         l2.Reply      // what Redis held at the last fetch
+	step          step          // what the flight does next, given the reply
+	predictedMiss bool          // the fetch was skipped on a guess that the key is missing: see leaseWithoutFetch
+	knownMiss     bool          // the fetch was skipped, as the key was just found missing: see leaseKnownMisses
+	entry         expiry.Entry  // the expiry settings of the fetched value: see decode
+	bytes         int64         // the heap memory that the value references: see examine
+	clipped       int64         // bytes of spare slice capacity that readonly.Clip has cut off; examine adds them
+	previous      erased.Value  // the value that a refresh replaces
+
+	waited   bool   // the flight has waited for another load or a lease: see await
+	followed bool   // the flight has waited for a load on any node, not only for a write or after a lost race
+	awaited  *claim // the last load of this process that the flight waited for, or nil
+	leases   leaseWait
+
+	supersedes *creation // with NoMarkers: the stored value that the load replaces, or nil; see read.supersedes
+
+	// Any goroutine may use these fields.
+	status status
+	queued atomic.Bool // the flight waits in a queue; the goroutine that clears the flag drives the flight
+
+	registeredAbsent atomic.Bool // Redis may still track the key although it is missing: see register.go
+
+	lastGood      atomic.Uint64 // the permission to save a last good value: see FailSafe.Token
+	inputDeadline atomic.Int64  // when a value derived from the result expires; 0 if L1 must not cache it
+	dueSince      atomic.Int64  // when the fetched value became due, if its reader must refresh it: see appendFetched
+
+	outcome outcome // valid once the flight has ended
+}
+
+// An outcome is how a flight ended.
+type outcome struct {
+	value   erased.Value
+	absent  bool // the item does not exist; err is an ErrNotFound
+	err     error
+	reply   *l2.Reply           // what the Redis key holds, if a fetch ended the flight
+	stale   *inflight.Staleness // set if the loader has read a stale value from a cache
+	owner   *reqctx.Request     // the request in whose transaction the load failed, or nil
+	foreign reqctx.Foreign      // whether the load failed because another request's context ended
+	stored  bool                // Redis accepted the loaded value
+
+	loadedBy *read // the reader whose loader returned the result, if that is known: see plan.reader
+	followed bool  // the result was found in Redis or L1 after a wait for a load
+
+	// failedKeys is the size of the loader call if that call failed as a whole, and otherwise 0.
+	failedKeys int
+
+	withoutTTL bool // the key's TTL is unknown, because a batch fetches TTLs after it has answered
+	expired    bool // the fetched value has passed its own expiry, so it answers only reads without a loader
+	doubtful   bool // err is a timeout, and may come from another request's deadline or from the loader
+	ofOneKey   bool // LoadMany has returned err for this key alone
+	backedOff  bool // the loader was not called, and err is its last failure: see FailSafe.RetryAfter
+	wrongType  bool // the Redis key holds another type than string; fail-safe must not hide that error
+}
+
+// publish gives the outcome to the flight's readers. It reports false if the flight had already ended.
+func (p *Pipeline) publish(f *flight, o outcome) bool {
+	var content string
+	if o.reply != nil && (o.err == nil || o.absent) {
+		content = o.reply.Content()
+	}
+	return p.flights.Publish(f, content, func(fs *flightState) { fs.outcome = o })
+}
+
+// end publishes the outcome and removes the flight.
+func (p *Pipeline) end(f *flight, o outcome) bool {
+	defer p.remove(f)
+	return p.publish(f, o)
+}
+
+// remove releases what a published flight holds. It may be called more than once.
+func (p *Pipeline) remove(f *flight) {
+	p.flights.Remove(f)
+	p.endRegistration(f)
+	f.Data.probe.ended(f.Data.outcome.err)
+	if p.FailSafe != nil {
+		p.FailSafe.Release(f.Key, f.Data.lastGood.Swap(0))
+	}
+}
+
+func (p *Pipeline) fail(flights []*flight, err error) {
+	for _, f := range flights {
+		p.end(f, outcome{err: err})
+	}
+}
+
+// guarded runs a stage that drives flights. If the user's code panics or exits the goroutine, the flights fail with a
+// PanicError, so that their readers do not wait forever.
+func (p *Pipeline) guarded(flights []*flight, stage func()) {
+	usercode.Catch(stage, func(ending *usercode.Ending) { p.fail(flights, p.Node.Panicked("a callback", ending)) })
+}
+
+// awaited reports whether a reader is waiting for a flight's key.
+func (p *Pipeline) awaited(f *flight) bool { return p.readerCounts.Of(f.Key).Waiting }
+
+// endRegistration removes a missing key from Redis's tracking table, if the flight has registered it and set no lease.
+func (p *Pipeline) endRegistration(f *flight) {
+	if f.Data.registeredAbsent.Swap(false) {
+		p.Node.Remote.Registrations.End(p.Keys.Full(f.Data.key))
+	}
+}

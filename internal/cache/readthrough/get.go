@@ -1,0 +1,88 @@
+package readthrough
+
+import (
+	"context"
+
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// Look is the first look at L1.
+func (p *Pipeline) Look(key string, q Query) Lookup {
+	l := Lookup{Key: key, Hash: p.View.Key(key)}
+	l.Found, l.Result = p.View.Get(l.Hash, q.Began, q.NotBefore)
+	return l
+}
+
+// Get reads one item, given the result of the first look at L1. caller is the reader's own loader, or nil. Other
+// readers share the returned value.
+func (p *Pipeline) Get(ctx context.Context, l Lookup, q Query, caller Loader) Result {
+	batch := [1]keyRead{{Lookup: l}}
+	s := &batch[0]
+	if IsHit(l.Found, l.Result) {
+		p.serve(ctx, s, q, caller)
+		p.refreshHit(ctx, l, q, caller)
+	} else if pl := p.planRead(ctx, q, caller, 1, false); p.local(ctx, &pl, q, batch[:]) > 0 {
+		traced, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
+		if p.TraceKeys {
+			span.SetKey(p.Keys.Full(l.Key))
+		}
+		p.runSingle(traced, &pl, span.SpanContext(), s)
+		p.serveStale(traced, &pl, q, batch[:])
+		p.reportStale(span, batch[:])
+		p.reportMisses(batch[:])
+		span.End(errs.Failure(s.answer.Err))
+		p.refreshInCall(ctx, appendFetched(nil, batch[:]), caller)
+	} else if s.answer.Stale {
+		p.reportStaleHits(ctx, batch[:])
+	}
+	if s.answer.Err != nil {
+		s.answer.Err = p.handOut(ctx, q, s.answer.Err)
+	}
+	return s.answer
+}
+
+// reportMisses passes the misses of an answered batch to the hook Missed.
+func (p *Pipeline) reportMisses(batch []keyRead) {
+	for i := range batch {
+		if s := &batch[i]; s.Result != localcache.Hit && p.Missed != nil {
+			p.Missed(s.Key, s.answer.Err)
+		}
+	}
+}
+
+// handOut converts the error of one key for its reader. If the reader is a loader, handOut records the error there too.
+// That loader may return the error, and its own cache must then know that it may concern another item: see
+// mayConcernOneKey.
+func (p *Pipeline) handOut(ctx context.Context, q Query, err error) error {
+	if q.flags&nested != 0 {
+		inflight.NoteAbsence(ctx)
+	}
+	return p.Errors.ForReader(err)
+}
+
+// run answers the unanswered keys of a batch from Redis, the loader and fail-safe.
+func (p *Pipeline) run(ctx context.Context, pl plan, span trace.SpanContext, batch []keyRead) {
+	r := &read{Pipeline: p, plan: pl, ctx: ctx, span: span}
+	r.runStages(batch)
+}
+
+// runSingle is run for one key, with fewer allocations. It copies the keyRead, which can so stay on the caller's stack.
+// It also reuses the read if no goroutine was started, as in most misses.
+func (p *Pipeline) runSingle(ctx context.Context, pl *plan, span trace.SpanContext, s *keyRead) {
+	r, ok := p.spareReads.Get().(*read)
+	if !ok {
+		r = new(read)
+	}
+	r.Pipeline, r.plan, r.ctx, r.span = p, *pl, ctx, span
+	r.single[0] = *s
+	r.runStages(r.single[:])
+	*s = r.single[0]
+	if r.caller.stayedAlone() {
+		*r = read{}
+		p.spareReads.Put(r)
+	}
+}
