@@ -17,24 +17,24 @@ var errDeclined = fmt.Errorf("nearcache: the load was dropped, because its calle
 
 // admit waits for a slot of MaxConcurrentLoads for one loader call. It runs before any lease is taken, so that other
 // nodes do not wait for this node's queue. It returns the flights that still need the call.
-func (r *read) admit(ctx context.Context, flights []*flight) ([]*flight, *inflight.Ticket) {
+func (d *driver) admit(ctx context.Context, flights []*flight) ([]*flight, *inflight.Ticket) {
 	// A load in the reader's transaction takes no slot. The loaders that hold the slots may be waiting for that
 	// transaction's connection or row locks, which would be a deadlock.
-	if r.Limiter.Max == 0 || r.loadsOnConnection() {
+	if d.Limiter.Max == 0 || d.loadsOnConnection() {
 		return flights, nil
 	}
-	watch := r.loads.Watch(lists.Map(flights, r.claimKey))
+	watch := d.loads.Watch(lists.Map(flights, d.claimKey))
 	defer watch.Stop()
-	flights = lists.Filter(r.leaveToOthers(flights, watch), func(f *flight) bool { return !r.skipLoad(ctx, f) })
+	flights = lists.Filter(d.leaveToOthers(flights, watch), func(f *flight) bool { return !d.skipLoad(ctx, f) })
 	if len(flights) == 0 {
 		return nil, nil
 	}
-	ticket, began := r.Limiter.Request(r.plan.priority), time.Now()
-	flights, err := r.awaitSlot(ctx, ticket, flights, watch)
-	r.Node.Telemetry.LoadQueueWait(ctx, r.Keys.Cache, time.Since(began))
+	ticket, began := d.Limiter.Request(d.plan.priority), time.Now()
+	flights, err := d.awaitSlot(ctx, ticket, flights, watch)
+	d.Node.Telemetry.LoadQueueWait(ctx, d.Keys.Cache, time.Since(began))
 	if err != nil {
 		ticket.Release()
-		r.fail(flights, err)
+		d.fail(flights, err)
 		return nil, nil
 	}
 	return flights, ticket
@@ -44,10 +44,10 @@ type loadWatch = inflight.Watch[sharedResult]
 
 // leaveToOthers finds the flights whose key another flight has begun to load. They wait for that load, and need no slot
 // of MaxConcurrentLoads. leaveToOthers returns the remaining flights.
-func (r *read) leaveToOthers(flights []*flight, watch *loadWatch) (rest []*flight) {
+func (d *driver) leaveToOthers(flights []*flight, watch *loadWatch) (rest []*flight) {
 	for _, f := range flights {
-		if load := watch.Last(r.claimKey(f)); load != nil && r.plan.lease != noLease {
-			r.await(f, load)
+		if load := watch.Last(d.claimKey(f)); load != nil && d.plan.lease != noLease {
+			d.await(f, load)
 		} else {
 			rest = append(rest, f)
 		}
@@ -57,7 +57,7 @@ func (r *read) leaveToOthers(flights []*flight, watch *loadWatch) (rest []*fligh
 
 // awaitSlot waits for a slot of MaxConcurrentLoads, and returns the flights that still need it. It gives up if no
 // reader waits for them. It checks that when the caller leaves, and when the slot is granted.
-func (r *read) awaitSlot(
+func (d *driver) awaitSlot(
 	ctx context.Context, ticket *inflight.Ticket, flights []*flight, watch *loadWatch,
 ) ([]*flight, error) {
 	select {
@@ -65,18 +65,18 @@ func (r *read) awaitSlot(
 		return flights, nil
 	default:
 	}
-	if r.plan.shared && r.plan.priority == inflight.Background {
+	if d.plan.shared && d.plan.priority == inflight.Background {
 		return flights, errDeclined // give up, or a user who joins this background read would wait at its low priority
 	}
-	if r.plan.lease == toRefresh && r.plan.origin == nil {
+	if d.plan.lease == toRefresh && d.plan.origin == nil {
 		return flights, errDeclined // the refresh would block a reader that already has its value
 	}
-	r.readerCounts.EnforceLimit() // a load without a reader may hold the only slot
+	d.readerCounts.EnforceLimit() // a load without a reader may hold the only slot
 	// This read may have taken a flight over from a reader in a transaction, who must not wait for the slot.
 	for _, f := range flights {
-		f.Data.status.set(progress{state: queued, loader: r})
+		f.Data.status.set(progress{state: queued, loader: d})
 	}
-	for leader, granted := r.borrow().CallerDone(), false; !granted && len(flights) > 0; {
+	for leader, granted := d.borrow().CallerDone(), false; !granted && len(flights) > 0; {
 		select {
 		case <-ticket.Granted:
 			granted = true
@@ -86,8 +86,8 @@ func (r *read) awaitSlot(
 		case <-leader:
 			leader = nil
 		}
-		flights = r.leaveToOthers(flights, watch)
-		if r.abandoned() && !slices.ContainsFunc(flights, r.awaited) {
+		flights = d.leaveToOthers(flights, watch)
+		if d.abandoned() && !slices.ContainsFunc(flights, d.awaited) {
 			return flights, errDeclined
 		}
 	}

@@ -51,7 +51,7 @@ func (r *read) answer(batch []keyRead, restarts int) (again bool) {
 		}
 	}
 	failedForAnother := func(s keyRead) bool { return r.failedForAnother(&s) }
-	if !again || !r.caller.reclaimed && !slices.ContainsFunc(batch, failedForAnother) {
+	if !again || !r.reclaimed && !slices.ContainsFunc(batch, failedForAnother) {
 		return again
 	}
 	r.loadOpenAlone()

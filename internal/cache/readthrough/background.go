@@ -42,11 +42,11 @@ func (p *Pipeline) Refresh(ctx context.Context, origin reqctx.Origin, keys []str
 	pl.load, pl.loadMany = p.loaders(caller, pl.batch)
 	batch := lists.Map(keys, func(key string) keyRead { return keyRead{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}} })
 	pl.origin = origin
-	r := &read{Pipeline: p, plan: pl, ctx: ctx, span: trace.SpanContextFromContext(ctx)}
+	reading := ctx
 	if origin != nil {
-		r.ctx = inflight.Outside(ctx)
+		reading = inflight.Outside(ctx)
 	}
-	r.runStages(batch)
+	p.run(reading, pl, trace.SpanContextFromContext(ctx), batch)
 	return lists.Map(batch, func(s keyRead) time.Duration {
 		if ctx.Err() != nil || s.flight.Data.outcome.stored {
 			return 0

@@ -10,18 +10,16 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A caller is what the background goroutines of a read know about the call that started the read. They must not use the
-// caller's context, because a web framework may reuse that context for another request after the call.
+// A caller is what a driver knows about the call that started its read.
 type caller struct {
-	// Only the caller's goroutine writes these fields: see readers.go.
-	batch         []keyRead // nil once joinReaders has counted the caller as a reader of its keys
-	joined        []localcache.Key
-	answeredEarly bool            // fail-safe has answered the caller while a flight was still running
-	reclaimed     bool            // the caller has taken its transaction back from the read's loads: see connection.go
-	hedgeRequest  *reqctx.Request // the request of hedged loads that must end with the call, or nil: see hedgeInCall
+	// Most misses need neither a copy of the context nor a count of readers. So borrow and joinReaders make those on
+	// first use, before any goroutine needs them. Each then clears its input, which only the caller's goroutine may use.
+	unborrowed context.Context
+	request    *reqctx.Request // the values of unborrowed
+	batch      []keyRead
+	joined     []localcache.Key // the unanswered keys of batch
 
-	request *reqctx.Request // the caller's context values; borrow sets it before any goroutine starts
-	left    atomic.Bool     // the caller has returned, perhaps early with fail-safe's answers
+	left atomic.Bool // the caller has returned, perhaps early with fail-safe's answers
 
 	mu         sync.Mutex
 	goroutines int                       // how many goroutines this read runs, besides the caller's

@@ -26,7 +26,7 @@ func (r *read) usesConnection() bool {
 func (r *read) waitsForOthers(s *keyRead) (bool, <-chan struct{}) {
 	p, changed := s.flight.Data.status.watch()
 	if s.leads {
-		isStolen := p.loader != nil && p.loader != r
+		isStolen := p.loader != nil && p.loader != &r.driver
 		return p.state == awaitingLease || p.state == awaitingLoad || isStolen, changed
 	}
 	return p.state != fetching && p.state != storing, changed
@@ -67,10 +67,10 @@ func (r *read) answerAlone(open []*keyRead) {
 // flights may no longer call its loader, so the hedged loads get a request of their own. Other readers share them.
 func (r *read) hedgeInCall(delayed []delayedKey) {
 	r.reclaim()
-	if r.caller.hedgeRequest == nil {
-		r.caller.hedgeRequest = r.Contexts.Borrow(r.ctx)
+	if r.hedgeRequest == nil {
+		r.hedgeRequest = r.Contexts.Borrow(r.ctx)
 	}
-	r.startHedge(delayed, r.caller.hedgeRequest)
+	r.startHedge(delayed, r.hedgeRequest)
 }
 
 // hedgeAlone is hedgeInCall for a reader whose loader may turn out to use its transaction. That reader must wait for no
@@ -96,15 +96,15 @@ func (r *read) failedForAnother(s *keyRead) bool {
 // reclaim waits for the running loads of the read's own flights that must end with the call, and discards later ones.
 func (r *read) reclaim() {
 	r.borrow().Reclaim()
-	r.caller.reclaimed = true
+	r.reclaimed = true
 }
 
 // loadAlone loads some keys inside the caller's call, without Redis and without sharing. It returns a new keyRead for
 // each key. A hedged load that is already running may still answer first.
 func (r *read) loadAlone(open []*keyRead, fallsBack bool) []keyRead {
 	r.reclaim()
-	if r.caller.hedgeRequest != nil {
-		r.caller.hedgeRequest.Reclaim()
+	if r.hedgeRequest != nil {
+		r.hedgeRequest.Reclaim()
 	}
 	pl := r.plan
 	pl.hedged, pl.shared, pl.lease, pl.fillsL1, pl.remembers, pl.inputs = true, false, noLease, false, false, nil

@@ -170,7 +170,7 @@ func (r *read) fallBack() (withheld bool) {
 			withheld = withheld || last.NeedsProof
 			continue
 		}
-		r.caller.answeredEarly = r.caller.answeredEarly || r.flights.Done(s.flight) != nil
+		r.answeredEarly = r.answeredEarly || r.flights.Done(s.flight) != nil
 		r.watch.Check(s.Hash, last.Value)
 		r.Counts.FailSafe.Add(1)
 		r.plan.call.Taint(inflight.Staleness{Age: last.Age, Reason: reason})

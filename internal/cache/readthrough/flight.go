@@ -47,7 +47,7 @@ type flightState struct {
 	awaited  *claim // the last load of this process that the flight waited for, or nil
 	leases   leaseWait
 
-	supersedes *creation // with NoMarkers: the stored value that the load replaces, or nil; see read.supersedes
+	supersedes *creation // with NoMarkers: the stored value that the load replaces, or nil; see driver.supersedes
 
 	// Any goroutine may use these fields.
 	status status
@@ -73,8 +73,8 @@ type outcome struct {
 	foreign reqctx.Foreign      // whether the load failed because another request's context ended
 	stored  bool                // Redis accepted the loaded value
 
-	loadedBy *read // the reader whose loader returned the result, if that is known: see plan.reader
-	followed bool  // the result was found in Redis or L1 after a wait for a load
+	loadedBy *driver // the reader whose loader returned the result, if that is known: see plan.reader
+	followed bool    // the result was found in Redis or L1 after a wait for a load
 
 	// failedKeys is the size of the loader call if that call failed as a whole, and otherwise 0.
 	failedKeys int

@@ -12,20 +12,20 @@ import (
 
 // logIfHidden logs the failure of a load if no reader gets the error. That happens if the load ran in the background,
 // if its readers have left, or if fail-safe answers them.
-func (r *read) logIfHidden(ctx context.Context, attempts []*attempt) {
-	if ctx.Err() != nil || r.Scope.Err() != nil { // the library has cancelled the load
+func (d *driver) logIfHidden(ctx context.Context, attempts []*attempt) {
+	if ctx.Err() != nil || d.Scope.Err() != nil { // the library has cancelled the load
 		return
 	}
 	for _, a := range attempts {
 		if errs.Failure(a.err) == nil || a.foreign.Is() {
 			continue
 		}
-		unawaited := (r.plan.priority == inflight.Background || r.caller.left.Load()) && !r.awaited(a.flight)
-		covered := r.plan.fallsBack && r.expectsFallback(a.flight)
-		if (unawaited || covered) && r.failureLog.Allow(time.Second) {
-			r.Node.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelError,
+		unawaited := (d.plan.priority == inflight.Background || d.caller.left.Load()) && !d.awaited(a.flight)
+		covered := d.plan.fallsBack && d.expectsFallback(a.flight)
+		if (unawaited || covered) && d.failureLog.Allow(time.Second) {
+			d.Node.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelError,
 				"nearcache: a loader failed, and no caller got the error: check the loader and its source",
-				append([]slog.Attr{slog.String("cache", r.Keys.Cache)}, r.Describe(a.err)...)...)
+				append([]slog.Attr{slog.String("cache", d.Keys.Cache)}, d.Describe(a.err)...)...)
 		}
 	}
 }

@@ -20,27 +20,27 @@ func LimitTTL(ctx context.Context, key string, ttl time.Duration) {
 }
 
 // takeTTLLimits gives each attempt the limit that the loader has set for its key, and warns of probable mistakes.
-func (r *read) takeTTLLimits(call *inflight.Call, attempts []*attempt) {
+func (d *driver) takeTTLLimits(call *inflight.Call, attempts []*attempt) {
 	limits := call.TTLLimits.Take()
-	storesResult := r.plan.lease == toFill || r.plan.lease == toRefresh
+	storesResult := d.plan.lease == toFill || d.plan.lease == toRefresh
 	if len(limits) == 0 || !storesResult {
 		return
 	}
 	unrequested := maps.Clone(limits)
 	for _, a := range attempts {
-		key := r.Keys.User(a.Data.key)
+		key := d.Keys.User(a.Data.key)
 		delete(unrequested, key)
 		a.ttlLimit = limits[key]
 		if a.ttlLimit.Forbids() && errs.Failure(a.err) == nil {
-			r.Rejections.note(a.Key, "its loader has called LimitTTL with less than 1 ms")
+			d.Rejections.note(a.Key, "its loader has called LimitTTL with less than 1 ms")
 		}
 		if a.ttlLimit.LacksUnit() {
-			r.WarnOnce(UnitlessLimit, "nearcache: LimitTTL got a positive duration below 1 ms, so the item is not stored: "+
+			d.WarnOnce(UnitlessLimit, "nearcache: LimitTTL got a positive duration below 1 ms, so the item is not stored: "+
 				"multiply a number of seconds by time.Second")
 		}
 	}
 	if len(unrequested) > 0 {
-		r.WarnOnce(UnrequestedLimit, "nearcache: LimitTTL got a key that the loader was not asked for, and ignores it: "+
+		d.WarnOnce(UnrequestedLimit, "nearcache: LimitTTL got a key that the loader was not asked for, and ignores it: "+
 			"pass the loader's own key, without Config.Prefix")
 	}
 }

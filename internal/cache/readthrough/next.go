@@ -121,8 +121,8 @@ var errLeased = errors.New("another node holds the lease")
 
 // factsOf returns the facts that follow from a flight's plan and reply. The caller sets usable, cutOff, closed, race
 // and ridesWith.
-func (r *read) factsOf(fs *flightState) facts {
-	pl, reply := &r.plan, &fs.reply
+func (d *driver) factsOf(fs *flightState) facts {
+	pl, reply := &d.plan, &fs.reply
 	f := facts{lease: pl.lease, loads: pl.loads(), waits: pl.waits(), shared: pl.shared, reply: reply.State}
 	if reply.State == l2.Leased {
 		// An update can take a lease over only if it knows the lease's TTL.
@@ -133,6 +133,6 @@ func (r *read) factsOf(fs *flightState) facts {
 }
 
 // waitsFor reports whether a flight waits for the lease in its reply.
-func (r *read) waitsFor(fs *flightState) bool {
-	return fs.reply.State == l2.Leased && next(r.factsOf(fs)) == waitForLease
+func (d *driver) waitsFor(fs *flightState) bool {
+	return fs.reply.State == l2.Leased && next(d.factsOf(fs)) == waitForLease
 }

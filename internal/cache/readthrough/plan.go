@@ -165,9 +165,9 @@ type plan struct {
 	origin   reqctx.Origin     // supplies the context values of a background load; nil means the caller
 	inputs   *deps.Set         // records the inputs of the Compute that makes this read, or nil
 
-	// reader is the caller's read, which runStages sets. Its hedged loads and own queries run in further reads, with
+	// reader identifies the caller's read; runStages sets it. Hedged loads and own queries have further drivers, with
 	// copies of its plan.
-	reader *read
+	reader *driver
 
 	budget budget
 	keys   int // how many keys the reader has asked for, including hits

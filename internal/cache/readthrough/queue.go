@@ -36,19 +36,19 @@ type queue struct {
 
 // enqueue queues the flights that Redis did not answer for the loader. A flight that has found a lease waits for that
 // lease instead.
-func (r *read) enqueue(flights []*flight) {
+func (d *driver) enqueue(flights []*flight) {
 	var ready []*flight
 	for _, f := range flights {
-		r.joinReaders()
+		d.joinReaders()
 		if f.Data.step == waitForLease {
-			r.await(f, nil)
+			d.await(f, nil)
 			continue
 		}
-		regroups := f.Data.waited && r.plan.loadsBatches()
+		regroups := f.Data.waited && d.plan.loadsBatches()
 		if regroups {
-			r.queue.parked.returned.Store(true)
+			d.queue.parked.returned.Store(true)
 		}
-		f.Data.status.set(progress{state: queued, regroups: regroups, loader: r})
+		f.Data.status.set(progress{state: queued, regroups: regroups, loader: d})
 		f.Data.queued.Store(true)
 		if f.Data.stealable {
 			f.Data.status.wake() // a reader that has joined the flight may now take it over: see steal
@@ -56,50 +56,50 @@ func (r *read) enqueue(flights []*flight) {
 		ready = append(ready, f)
 	}
 	if len(ready) > 0 {
-		r.push(ready)
+		d.push(ready)
 	}
 }
 
 // hurry starts the load of a queued flight at once, on an extra goroutine. A reader of that key then does not wait for
 // the earlier keys of another reader's batch.
-func (r *read) hurry(f *flight) {
+func (d *driver) hurry(f *flight) {
 	if f.Data.queued.CompareAndSwap(true, false) {
 		one := []*flight{f}
-		r.detach(one, func(ctx context.Context) { r.attempt(ctx, one) })
+		d.detach(one, func(ctx context.Context) { d.attempt(ctx, one) })
 	}
 }
 
 // steal takes over a flight that waits in another read's queue, unless the flight waits there to be loaded together
 // with the rest of its batch. The returned channel is closed when steal should be called again.
-func (r *read) steal(f *flight) <-chan struct{} {
+func (d *driver) steal(f *flight) <-chan struct{} {
 	p, changed := f.Data.status.watch()
 	switch {
 	case p.regroups, !f.Data.queued.Load():
-	case r.serial():
-		r.push([]*flight{f})
+	case d.serial():
+		d.push([]*flight{f})
 	default:
-		r.hurry(f)
+		d.hurry(f)
 	}
 	return changed
 }
 
 // push adds flights to the queue, and starts the workers that they need. A flight may be in the queues of several
 // reads. The first worker that reaches it loads it.
-func (r *read) push(flights []*flight) {
-	r.joinReaders()
-	q := &r.queue
+func (d *driver) push(flights []*flight) {
+	d.joinReaders()
+	q := &d.queue
 	q.mu.Lock()
 	q.ready = append(q.ready, flights...)
-	calls := (len(q.ready) + r.batchSize() - 1) / r.batchSize()
-	more := max(min(calls-int(q.starting.Load()), r.maxWorkers()-q.workers), 0)
+	calls := (len(q.ready) + d.batchSize() - 1) / d.batchSize()
+	more := max(min(calls-int(q.starting.Load()), d.maxWorkers()-q.workers), 0)
 	q.workers += more
 	q.starting.Add(int32(more))
 	q.mu.Unlock()
 	for range more {
-		if !r.spawn(r.work) {
+		if !d.spawn(d.work) {
 			q.starting.Add(-1)
-			for next, ok := r.next(); ok; next, ok = r.next() {
-				r.fail(next, errs.ErrClosed)
+			for next, ok := d.next(); ok; next, ok = d.next() {
+				d.fail(next, errs.ErrClosed)
 			}
 		}
 	}
@@ -108,50 +108,50 @@ func (r *read) push(flights []*flight) {
 // abandoned reports whether the read's queued loads have lost their purpose, usually because the caller's context has
 // ended. If fail-safe has answered the caller, or the read is background work, the loads are for later readers. They
 // are then also abandoned when the cache closes.
-func (r *read) abandoned() bool {
-	unawaited := r.caller.left.Load() || r.plan.priority == inflight.Background
-	return r.borrow().GaveUp() || unawaited && r.Scope.Err() != nil
+func (d *driver) abandoned() bool {
+	unawaited := d.caller.left.Load() || d.plan.priority == inflight.Background
+	return d.borrow().GaveUp() || unawaited && d.Scope.Err() != nil
 }
 
 // maxWorkers returns how many loader calls of the read may run at once. An abandoned read gets only one worker, and
 // readers that still want one of its keys take that key over. Loads that may share the caller's transaction also run
 // one at a time.
-func (r *read) maxWorkers() int {
-	if r.abandoned() || r.serial() {
+func (d *driver) maxWorkers() int {
+	if d.abandoned() || d.serial() {
 		return 1
 	}
 	return background.MaxParallel
 }
 
-func (r *read) serial() bool { return r.plan.batch && r.borrow().Serial() }
+func (d *driver) serial() bool { return d.plan.batch && d.borrow().Serial() }
 
-func (r *read) batchSize() int {
-	if r.plan.loadMany != nil {
+func (d *driver) batchSize() int {
+	if d.plan.loadMany != nil {
 		return MaxBatch
 	}
 	return 1
 }
 
 // fits reports whether a flight may join a loader call. All flights of a call must have the same time limit.
-func (r *read) fits(f *flight, call []*flight) bool {
-	return len(call) == 0 || len(call) < r.batchSize() && f.Data.probe.limit == call[0].Data.probe.limit
+func (d *driver) fits(f *flight, call []*flight) bool {
+	return len(call) == 0 || len(call) < d.batchSize() && f.Data.probe.limit == call[0].Data.probe.limit
 }
 
 // next takes the flights for one loader call from the queue. If it reports false, the worker must exit.
 //
 // If a batch is abandoned, next drops the flights that no reader waits for. The batch's first loader call always runs,
 // so that even callers with a very short deadline fill the cache.
-func (r *read) next() (flights []*flight, ok bool) {
-	q := &r.queue
+func (d *driver) next() (flights []*flight, ok bool) {
+	q := &d.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	drops := r.plan.batch && q.started && r.abandoned()
-	surplus := q.workers > r.maxWorkers()
-	for ; !surplus && len(q.ready) > 0 && r.fits(q.ready[0], flights); q.ready = q.ready[1:] {
+	drops := d.plan.batch && q.started && d.abandoned()
+	surplus := q.workers > d.maxWorkers()
+	for ; !surplus && len(q.ready) > 0 && d.fits(q.ready[0], flights); q.ready = q.ready[1:] {
 		switch f := q.ready[0]; {
 		case !f.Data.queued.CompareAndSwap(true, false):
-		case drops && !r.awaited(f):
-			r.end(f, outcome{err: errDeclined})
+		case drops && !d.awaited(f):
+			d.end(f, outcome{err: errDeclined})
 		default:
 			flights, q.started = append(flights, f), true
 		}
@@ -162,27 +162,27 @@ func (r *read) next() (flights []*flight, ok bool) {
 	return flights, len(flights) > 0
 }
 
-func (r *read) work(ctx context.Context) {
+func (d *driver) work(ctx context.Context) {
 	retired := false
 	defer func() {
 		if !retired { // the user's code has called runtime.Goexit, so start another worker
-			r.queue.mu.Lock()
-			r.queue.workers--
-			r.queue.mu.Unlock()
-			r.push(nil)
+			d.queue.mu.Lock()
+			d.queue.workers--
+			d.queue.mu.Unlock()
+			d.push(nil)
 		}
 	}()
 	for {
-		r.regroup(ctx)
-		r.queue.starting.Add(-1)
-		flights, ok := r.next()
+		d.regroup(ctx)
+		d.queue.starting.Add(-1)
+		flights, ok := d.next()
 		if !ok {
 			break
 		}
-		r.guarded(flights, func() { r.attempt(ctx, flights) })
-		r.queue.starting.Add(1)
-		if r.plan.batch && r.plan.load != nil {
-			r.push(nil) // more workers may start if the load has shown that it uses no transaction
+		d.guarded(flights, func() { d.attempt(ctx, flights) })
+		d.queue.starting.Add(1)
+		if d.plan.batch && d.plan.load != nil {
+			d.push(nil) // more workers may start if the load has shown that it uses no transaction
 		}
 	}
 	retired = true
@@ -191,44 +191,44 @@ func (r *read) work(ctx context.Context) {
 // await parks a flight on a new goroutine until another load of its key ends. That is the load running in this process
 // or, if running is nil, the load that holds the lease in Redis. The flight then takes that load's result if it may,
 // and otherwise fetches or loads the key again.
-func (r *read) await(f *flight, running *claim) {
+func (d *driver) await(f *flight, running *claim) {
 	one := []*flight{f}
-	if !r.plan.waits() {
-		r.end(f, outcome{}) // a refresh does not wait, because the other load renews the item
+	if !d.plan.waits() {
+		d.end(f, outcome{}) // a refresh does not wait, because the other load renews the item
 		return
 	}
 	f.Data.waited = true
-	r.queue.parked.add()
-	r.detach(one, func(ctx context.Context) {
-		defer r.queue.parked.done()
+	d.queue.parked.add()
+	d.detach(one, func(ctx context.Context) {
+		defer d.queue.parked.done()
 		switch {
 		case running != nil:
 			f.Data.followed = true
-			ctx, span := r.Node.Telemetry.StartFollow(ctx, r.Keys.Cache, telemetry.ScopeProcess, r.dependOn(f, running))
+			ctx, span := d.Node.Telemetry.StartFollow(ctx, d.Keys.Cache, telemetry.ScopeProcess, d.dependOn(f, running))
 			span.End(background.Wait(ctx, running.Done))
-		case r.skipLoad(ctx, f):
+		case d.skipLoad(ctx, f):
 			return
-		case !r.awaitLease(ctx, f):
-			r.resolve(ctx, one, true)
+		case !d.awaitLease(ctx, f):
+			d.resolve(ctx, one, true)
 			return
 		}
-		f.Data.supersedes = r.supersedes(f)
+		f.Data.supersedes = d.supersedes(f)
 		switch {
-		case r.takeShared(f):
-		case r.plan.hedged, f.Data.supersedes != nil:
-			r.enqueue(one)
+		case d.takeShared(f):
+		case d.plan.hedged, f.Data.supersedes != nil:
+			d.enqueue(one)
 		default:
-			r.refetch(ctx, f)
-			r.resolve(ctx, one, true)
+			d.refetch(ctx, f)
+			d.resolve(ctx, one, true)
 		}
 	})
 }
 
 // dependOn records that a flight waits for a load of this process, for the flight's readers and for deadlock detection.
 // It returns that load's trace span.
-func (r *read) dependOn(f *flight, running *claim) trace.SpanContext {
-	if f.Data.awaited == nil && !r.plan.hedged {
-		r.count(&r.Counts.Coalesced)
+func (d *driver) dependOn(f *flight, running *claim) trace.SpanContext {
+	if f.Data.awaited == nil && !d.plan.hedged {
+		d.count(&d.Counts.Coalesced)
 	}
 	owner := running.Result.status
 	load := owner.get()
@@ -249,15 +249,15 @@ func (r *read) dependOn(f *flight, running *claim) trace.SpanContext {
 //
 // So awaitLease subscribes first. It then checks that no push has come since the fetch (the flight's token is current),
 // or else fetches the key again. It reports false if that fetch found no lease to wait for.
-func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
-	pushed, release := r.waiters.Add(f.Key)
+func (d *driver) awaitLease(ctx context.Context, f *flight) (waited bool) {
+	pushed, release := d.waiters.Add(f.Key)
 	defer release()
-	running := r.loads.Running(f.Key)
+	running := d.loads.Running(f.Key)
 	if fs := &f.Data; fs.reply.State != l2.Leased || fs.reply.TTL == 0 || fs.from.Primary != nil || !f.Token.Current() {
-		r.refetch(ctx, f)
+		d.refetch(ctx, f)
 	}
-	full, reply := r.Keys.Full(f.Data.key), f.Data.reply
-	if !r.waitsFor(&f.Data) {
+	full, reply := d.Keys.Full(f.Data.key), f.Data.reply
+	if !d.waitsFor(&f.Data) {
 		return false
 	}
 	f.Data.leases.begin(reply.Data, localcache.Now())
@@ -267,21 +267,21 @@ func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 	var done <-chan struct{}
 	scope, leader := telemetry.ScopeFleet, telemetry.Leader(l2.LeaseTrace(reply.Data))
 	if running == nil {
-		r.count(&r.Counts.LeaseWaits)
+		d.count(&d.Counts.LeaseWaits)
 	} else {
-		scope, leader, done = telemetry.ScopeProcess, r.dependOn(f, running), running.Done
+		scope, leader, done = telemetry.ScopeProcess, d.dependOn(f, running), running.Done
 	}
-	ctx, span := r.Node.Telemetry.StartFollow(ctx, r.Keys.Cache, scope, leader)
+	ctx, span := d.Node.Telemetry.StartFollow(ctx, d.Keys.Cache, scope, leader)
 	defer func() { span.End(background.Cause(ctx)) }()
-	limit := r.LeaseTTL()
+	limit := d.LeaseTTL()
 	if reply.TTL != l2.NoExpiry {
 		limit = min(limit, reply.TTL+time.Millisecond)
 	}
-	poll := time.After(r.Node.Pushes.PollInterval(full, r.plan.Began, limit))
+	poll := time.After(d.Node.Pushes.PollInterval(full, d.plan.Began, limit))
 	for {
 		var recheck localcache.Instant
 		if running == nil {
-			recheck = r.watchHolder(ctx, f)
+			recheck = d.watchHolder(ctx, f)
 		}
 		select {
 		case <-at(recheck):
@@ -301,7 +301,7 @@ func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 		case <-poll:
 			// Every real lease has a TTL. Nothing else would ever remove a marker without a TTL, so delete it.
 			if reply.TTL == l2.NoExpiry {
-				_, _ = r.Node.Remote.Leases.Replace(ctx, full, string(reply.Data), nil, 0)
+				_, _ = d.Node.Remote.Leases.Replace(ctx, full, string(reply.Data), nil, 0)
 			}
 		}
 		return true
@@ -310,7 +310,7 @@ func (r *read) awaitLease(ctx context.Context, f *flight) (waited bool) {
 
 // watchHolder checks whether the node that holds the lease still sends keepalives. It publishes the answer in the
 // flight's status, from which readers decide on a hedged load. It returns when to check again, or 0 for never.
-func (r *read) watchHolder(ctx context.Context, f *flight) localcache.Instant {
+func (d *driver) watchHolder(ctx context.Context, f *flight) localcache.Instant {
 	fs := &f.Data
 	p := progress{state: awaitingLease}
 	if l2.IsWriteMarker(fs.reply.Data) { // a write of the item is running, which no hedged load can replace
@@ -318,7 +318,7 @@ func (r *read) watchHolder(ctx context.Context, f *flight) localcache.Instant {
 		return 0
 	}
 	p.lease, p.leaseSince = fs.leases.lease, fs.leases.since
-	holder := l2.HolderOf(r.Keys.Full(fs.key), fs.reply.Data)
+	holder := l2.HolderOf(d.Keys.Full(fs.key), fs.reply.Data)
 	publish := func() {
 		p.keys, p.unresponsive = holder.Keys, fs.leases.unresponsive
 		p.dead = p.unresponsive && holder.Named()
@@ -326,7 +326,7 @@ func (r *read) watchHolder(ctx context.Context, f *flight) localcache.Instant {
 	}
 	publish()
 	var until localcache.Instant
-	fs.leases.unresponsive, until = r.Node.Remote.Holders.Silent(ctx, holder, &fs.reply)
+	fs.leases.unresponsive, until = d.Node.Remote.Holders.Silent(ctx, holder, &fs.reply)
 	publish()
 	if until == localcache.Never {
 		return 0

@@ -20,14 +20,14 @@ import (
 // registering returns the context for a fetch. With per-key tracking, that context says whether Redis should track all
 // the keys, or only those that exist. needsPush means that the flights may wait for a lease, and so need the
 // invalidation at its end.
-func (r *read) registering(ctx context.Context, flights []*flight, needsPush bool) context.Context {
-	leases := r.plan.lease == toFill && r.plan.loads() && !r.plan.noMarkers
+func (d *driver) registering(ctx context.Context, flights []*flight, needsPush bool) context.Context {
+	leases := d.plan.lease == toFill && d.plan.loads() && !d.plan.noMarkers
 	switch {
-	case !r.Node.Servers.Capabilities().RegistersKeys, r.Flags()&Untracked != 0:
+	case !d.Node.Servers.Capabilities().RegistersKeys, d.Flags()&Untracked != 0:
 		return ctx
-	case (leases || r.plan.expected) && !slices.ContainsFunc(flights, r.skipsWrite):
+	case (leases || d.plan.expected) && !slices.ContainsFunc(flights, d.skipsWrite):
 		return send.Registering(ctx, send.AllKeys)
-	case r.plan.fillsL1 || needsPush:
+	case d.plan.fillsL1 || needsPush:
 		return send.Registering(ctx, send.ExistingKeys)
 	}
 	return ctx
@@ -35,8 +35,8 @@ func (r *read) registering(ctx context.Context, flights []*flight, needsPush boo
 
 // skipsWrite reports whether the flight will set no lease even if its key is missing. That is so during
 // FailSafe.RetryAfter, and while the server refuses writes.
-func (r *read) skipsWrite(f *flight) bool {
-	backsOff := r.FailSafe != nil && r.FailSafe.Peek(f.Key).Backoff != nil
+func (d *driver) skipsWrite(f *flight) bool {
+	backsOff := d.FailSafe != nil && d.FailSafe.Peek(f.Key).Backoff != nil
 	return backsOff || f.Data.from.Send.Refusals.Refuses(send.Writes)
 }
 

@@ -58,8 +58,8 @@ func (p *parked) emptied() <-chan struct{} {
 // regroup delays a call of LoadMany until the batch's keys that wait for other loads (parked keys) can join it. The
 // delay is at most half of the read's time so far, or minRegroup if that is more. An unlimited wait could deadlock,
 // because a parked key may wait for a loader that needs a queued key.
-func (r *read) regroup(ctx context.Context) {
-	q := &r.queue
+func (d *driver) regroup(ctx context.Context) {
+	q := &d.queue
 	if !q.parked.returned.Load() {
 		return
 	}
@@ -71,13 +71,13 @@ func (r *read) regroup(ctx context.Context) {
 	}
 	select {
 	case <-q.parked.emptied():
-	case <-time.After(max(localcache.Now().Sub(r.plan.Began)/2, minRegroup)):
-	case <-ctx.Done(): // read.attempt fails the flights with the context's error
+	case <-time.After(max(localcache.Now().Sub(d.plan.Began)/2, minRegroup)):
+	case <-ctx.Done(): // driver.attempt fails the flights with the context's error
 	}
 }
 
 // ridesAlong reports whether a key that has lost the race for its lease joins its batch's loader call anyway. It does
 // if it has waited for a load before, because another wait could cost another call of LoadMany.
-func (r *read) ridesAlong(a *attempt) bool {
-	return r.plan.loadsBatches() && a.Data.waited
+func (d *driver) ridesAlong(a *attempt) bool {
+	return d.plan.loadsBatches() && a.Data.waited
 }

@@ -57,10 +57,10 @@ func (fs *flightState) awaitedResult() *sharedResult {
 
 // takeShared ends a flight with the result of the load that it waited for, if that load has ended and is recent enough.
 // It reports whether it has ended the flight.
-func (r *read) takeShared(f *flight) bool {
+func (d *driver) takeShared(f *flight) bool {
 	fs := &f.Data
 	result := fs.awaitedResult()
-	if result == nil || r.plan.lease != toFill || !r.plan.loads() {
+	if result == nil || d.plan.lease != toFill || !d.plan.loads() {
 		return false
 	}
 	if fs.beganAt >= result.validAt || result.expires != 0 && localcache.Now() >= result.expires {
@@ -69,6 +69,6 @@ func (r *read) takeShared(f *flight) bool {
 		}
 		return false
 	}
-	r.end(f, result.outcome)
+	d.end(f, result.outcome)
 	return true
 }

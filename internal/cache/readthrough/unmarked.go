@@ -42,58 +42,58 @@ type creation struct {
 
 // forgoLeases replaces the stage lease under Config.NoMarkers. It sends nothing, and only records in each attempt
 // whether its result may be stored in Redis.
-func (r *read) forgoLeases(attempts []*attempt) {
+func (d *driver) forgoLeases(attempts []*attempt) {
 	for _, a := range attempts {
 		switch {
 		case a.Data.step == loadWithoutLease:
 			a.refusal = cmp.Or(a.Data.reply.Err, errLeased)
-		case r.plan.lease == toFill:
-			a.refusal = cmp.Or(r.Node.Remote.AllowWrites(r.Keys.Prefix, a.Data.key), errNoMarkers)
+		case d.plan.lease == toFill:
+			a.refusal = cmp.Or(d.Node.Remote.AllowWrites(d.Keys.Prefix, a.Data.key), errNoMarkers)
 		}
 	}
 }
 
 // storeUnmarked stores the results of a load under Config.NoMarkers, which began at the given instant. L1 caches a
 // result that Redis does not store for at most MaxStaleness, as during an outage.
-func (r *read) storeUnmarked(ctx context.Context, attempts []*attempt, began localcache.Instant) {
+func (d *driver) storeUnmarked(ctx context.Context, attempts []*attempt, began localcache.Instant) {
 	var creating, superseding []*attempt
 	for _, a := range attempts {
 		earlier := a.Data.supersedes
 		switch {
 		case !a.result.ok:
 		case a.Data.status.overwritten.Load():
-			r.noteUnstored(a.Key, nil)
+			d.noteUnstored(a.Key, nil)
 		case earlier != nil && (a.absent || !bytes.Equal(earlier.data, a.result.data)):
 			superseding = append(superseding, a)
 		case a.absent:
-			r.keepUnstored(a, a.result.entry, began)
+			d.keepUnstored(a, a.result.entry, began)
 		case earlier == nil && !a.result.entry.NoStore:
 			creating = append(creating, a)
 		}
 	}
-	r.sendUnmarked(ctx, creating, began, r.Node.Remote.Leases.CreateEach)
-	r.sendUnmarked(ctx, superseding, began, r.replaceAndAnnounce)
+	d.sendUnmarked(ctx, creating, began, d.Node.Remote.Leases.CreateEach)
+	d.sendUnmarked(ctx, superseding, began, d.replaceAndAnnounce)
 }
 
-func (r *read) sendUnmarked(
+func (d *driver) sendUnmarked(
 	ctx context.Context, attempts []*attempt, began localcache.Instant, send func(context.Context, []l2.Replacement),
 ) {
 	if len(attempts) == 0 {
 		return
 	}
-	stores := lists.Map(attempts, r.unmarkedStore)
-	pushed, release := r.waiters.Add(attempts[0].Key)
+	stores := lists.Map(attempts, d.unmarkedStore)
+	pushed, release := d.waiters.Add(attempts[0].Key)
 	defer release()
 	send(ctx, stores)
 	if len(stores) == 1 && stores[0].Replaced {
-		r.awaitOwnPush(stores[0].Key, pushed)
+		d.awaitOwnPush(stores[0].Key, pushed)
 	}
 	var outdated []l2.Replacement
 	for i, a := range attempts {
 		s := stores[i]
 		switch {
 		case a.Data.status.overwritten.Load() && s.Err != nil: // Redis may have stored the old value despite the error
-			r.Node.Remote.QueueDelete(s.Key)
+			d.Node.Remote.QueueDelete(s.Key)
 		case a.Data.status.overwritten.Load() && s.Replaced:
 			outdated = append(outdated, l2.Replacement{Key: s.Key, Expected: string(s.Data)})
 		case s.Replaced:
@@ -101,52 +101,52 @@ func (r *read) sendUnmarked(
 			if s.TTL > 0 {
 				a.claim.Result.created = &creation{data: s.Data, began: began}
 			}
-			r.Node.Invalidate(s.Key, localcache.Local)
+			d.Node.Invalidate(s.Key, localcache.Local)
 			continue
 		default:
-			r.keepUnstored(a, a.result.entry, began)
+			d.keepUnstored(a, a.result.entry, began)
 		}
-		r.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.NoInvalidations)
-		r.noteUnstored(a.Key, s.Err)
+		d.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.NoInvalidations)
+		d.noteUnstored(a.Key, s.Err)
 	}
-	r.undoStores(ctx, outdated)
+	d.undoStores(ctx, outdated)
 }
 
 // unmarkedStore returns the command that stores a result under Config.NoMarkers. A not-found result stores nothing, and
 // only deletes the outdated value of an earlier load.
-func (r *read) unmarkedStore(a *attempt) l2.Replacement {
-	s := l2.Replacement{Key: r.Keys.Full(a.Data.key)}
+func (d *driver) unmarkedStore(a *attempt) l2.Replacement {
+	s := l2.Replacement{Key: d.Keys.Full(a.Data.key)}
 	if earlier := a.Data.supersedes; earlier != nil {
 		s.Expected = string(earlier.data)
 	}
 	if !a.absent {
-		s.Data, s.TTL = r.remoteForm(a, &l2.Reply{State: l2.Missing})
+		s.Data, s.TTL = d.remoteForm(a, &l2.Reply{State: l2.Missing})
 	}
-	r.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.RefreshInvalidations)
+	d.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.RefreshInvalidations)
 	return s
 }
 
 // undoStores deletes loaded values that may have reached Redis after this node wrote their keys, and so may be
 // outdated.
-func (r *read) undoStores(ctx context.Context, deletions []l2.Replacement) {
+func (d *driver) undoStores(ctx context.Context, deletions []l2.Replacement) {
 	if len(deletions) == 0 {
 		return
 	}
-	r.replaceAndAnnounce(ctx, deletions)
-	for _, d := range deletions {
-		if d.Err != nil {
-			r.Node.Remote.QueueDelete(d.Key)
+	d.replaceAndAnnounce(ctx, deletions)
+	for _, deletion := range deletions {
+		if deletion.Err != nil {
+			d.Node.Remote.QueueDelete(deletion.Key)
 		}
-		r.Node.Invalidate(d.Key, localcache.Local)
+		d.Node.Invalidate(deletion.Key, localcache.Local)
 	}
 }
 
 // replaceAndAnnounce replaces values in Redis, and announces the keys on the bus, because other nodes may have cached
 // the old values.
-func (r *read) replaceAndAnnounce(ctx context.Context, replacements []l2.Replacement) {
-	r.Node.Remote.Leases.ReplaceMany(ctx, replacements)
+func (d *driver) replaceAndAnnounce(ctx context.Context, replacements []l2.Replacement) {
+	d.Node.Remote.Leases.ReplaceMany(ctx, replacements)
 	keys := lists.Map(replacements, func(p l2.Replacement) string { return p.Key })
-	_ = r.Node.Remote.Announce(ctx, keys) // a failed announcement is retried in the background
+	_ = d.Node.Remote.Announce(ctx, keys) // a failed announcement is retried in the background
 }
 
 // markOverwritten tells a running load that this node has written its key. The load may be nil.
@@ -164,12 +164,12 @@ func markOverwritten(load *claim) {
 //  3. The writer's next read fetches v1, before the load has deleted v1 again.
 //
 // A load that is not storing yet will notice the write and store nothing, so it needs no wait.
-func (r *read) awaitUndoneStores(ctx context.Context, flights []*flight) error {
-	if !r.NoMarkers {
+func (d *driver) awaitUndoneStores(ctx context.Context, flights []*flight) error {
+	if !d.NoMarkers {
 		return nil
 	}
 	for _, f := range flights {
-		load := r.loads.Running(f.Key)
+		load := d.loads.Running(f.Key)
 		if load == nil || !load.Result.status.overwritten.Load() || load.Result.status.get().state != storing {
 			continue
 		}
@@ -190,15 +190,15 @@ func (r *read) awaitUndoneStores(ctx context.Context, flights []*flight) error {
 //
 // So the value is superseded if its load began before the read's own staleness bound, or before the last fence. A
 // default read takes the value, because otherwise each slow load would run twice.
-func (r *read) supersedes(f *flight) *creation {
+func (d *driver) supersedes(f *flight) *creation {
 	fs := &f.Data
 	awaited := fs.awaitedResult()
-	if !r.plan.noMarkers || r.plan.lease != toFill || fs.reply.State != l2.Missing || awaited == nil {
+	if !d.plan.noMarkers || d.plan.lease != toFill || fs.reply.State != l2.Missing || awaited == nil {
 		return nil
 	}
-	needed := r.owner(fs.key).LastFence()
-	if r.plan.Bounded {
-		needed = max(needed, r.plan.NotBefore)
+	needed := d.owner(fs.key).LastFence()
+	if d.plan.Bounded {
+		needed = max(needed, d.plan.NotBefore)
 	}
 	if created := awaited.created; created != nil && created.began < needed {
 		return created
