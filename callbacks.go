@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
@@ -108,6 +109,7 @@ func erase[V any](c Config[V]) erasedConfig {
 		e.Codec.Encode = func(value erased.Value) ([]byte, error) { return encode(erased.As[V](value)) }
 	}
 	e.Codec.Decode = erased.Decoder(c.Codec.Decode)
+	e.unwrapJSON = valuecodec.UnwrapOf(c.Codec.Encode, c.Codec.Decode)
 	return e
 }
 

@@ -30,15 +30,20 @@ type Codec[V any] struct {
 // A value, an element or a map entry that is null does not decode if its type cannot be null. A null struct field
 // counts as absent. The codec also reads what other languages write: a byte-order mark, 42.0 for an integer, and times
 // such as "2024-03-04 10:00:00+0100".
+//
+// [Cache.Update] knows what this codec loses, also behind package compress. If you replace or wrap Encode or Decode,
+// the result counts as your own codec.
 func JSON[V any]() Codec[V] {
 	encode, decode := valuecodec.JSON(reflect.TypeFor[V]())
-	return Codec[V]{
+	codec := Codec[V]{
 		Encode: func(value V) ([]byte, error) { return encode(erased.Of(&value)) },
 		Decode: func(data []byte) (V, error) {
 			value, err := decode(data)
 			return erased.As[V](value), err
 		},
 	}
+	valuecodec.RegisterJSON(codec.Encode, codec.Decode, valuecodec.PlainJSON)
+	return codec
 }
 
 // String stores a string as its bytes.
@@ -87,8 +92,8 @@ func codecOf(c erasedConfig, keys keycodec.Space, options Options) *valuecodec.C
 		Logger:     options.Logger,
 		Marshal:    safeConvert("Encode", c.Codec.Encode),
 		Unmarshal:  c.decoder(),
-		IsJSON:     c.isJSON,
-		Borrows:    !c.isJSON && c.valueType.Kind() != reflect.String,
+		JSON:       c.unwrapJSON,
+		Borrows:    c.unwrapJSON == nil && c.valueType.Kind() != reflect.String,
 		Unused:     !options.encodes(),
 		CompareAll: options.Testing.CompareValues,
 	}

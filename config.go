@@ -416,6 +416,8 @@ type erasedConfig struct {
 	valueType reflect.Type
 	values    readthrough.ValueType
 	isJSON    bool // the user gave no Codec, so withDefaults has set JSON
+
+	unwrapJSON valuecodec.Unwrap // nil unless the codec is JSON: by default, explicit or compressed
 }
 
 func (c erasedConfig) withDefaults() erasedConfig {
@@ -426,6 +428,7 @@ func (c erasedConfig) withDefaults() erasedConfig {
 	if c.Codec.Encode == nil && c.Codec.Decode == nil {
 		c.Codec.Encode, c.Codec.Decode = valuecodec.JSON(c.valueType)
 		c.isJSON = true
+		c.unwrapJSON = valuecodec.PlainJSON
 	}
 	if c.Shadow.SampleRate != 0 {
 		c.Shadow.MaxPerSecond = cmp.Or(c.Shadow.MaxPerSecond, DefaultShadowPerSecond)

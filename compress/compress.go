@@ -22,6 +22,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/adapter"
 )
 
 // Defaults of Options.
@@ -61,6 +62,8 @@ var frameMagic = []byte{0x28, 0xb5, 0x2f, 0xfd}
 // Decode treats each value that begins with zstd's magic number as compressed. Text never begins that way, but an
 // uncompressed binary value of another program could. Encode always compresses such a value, so its output is
 // unambiguous.
+//
+// If codec is nearcache.JSON, Update refuses the same incomplete values as without compression.
 func Zstd[V any](codec nearcache.Codec[V], options Options) (nearcache.Codec[V], error) {
 	if options.Threshold == 0 {
 		options.Threshold = DefaultThreshold
@@ -88,7 +91,20 @@ func Zstd[V any](codec nearcache.Codec[V], options Options) (nearcache.Codec[V],
 	if err != nil {
 		return nearcache.Codec[V]{}, fmt.Errorf("compress: %w", err)
 	}
-	return nearcache.Codec[V]{
+	decompress := func(data []byte) ([]byte, error) {
+		if !bytes.HasPrefix(data, frameMagic) {
+			return data, nil
+		}
+		plain, err := decoder.DecodeAll(data, nil)
+		if err == nil && len(plain) > options.MaxBytes {
+			err = zstd.ErrDecoderSizeExceeded
+		}
+		if err != nil {
+			return nil, fmt.Errorf("compress: %d bytes are no zstd frame of up to %d bytes: %w", len(data), options.MaxBytes, err)
+		}
+		return plain, nil
+	}
+	wrapper := nearcache.Codec[V]{
 		Encode: func(value V) ([]byte, error) {
 			data, err := codec.Encode(value)
 			if err != nil {
@@ -108,18 +124,14 @@ func Zstd[V any](codec nearcache.Codec[V], options Options) (nearcache.Codec[V],
 			return compressed, nil
 		},
 		Decode: func(data []byte) (V, error) {
-			if bytes.HasPrefix(data, frameMagic) {
-				plain, err := decoder.DecodeAll(data, nil)
-				if err == nil && len(plain) > options.MaxBytes {
-					err = zstd.ErrDecoderSizeExceeded
-				}
-				if err != nil {
-					var none V
-					return none, fmt.Errorf("compress: %d bytes are no zstd frame of up to %d bytes: %w", len(data), options.MaxBytes, err)
-				}
-				data = plain
+			plain, err := decompress(data)
+			if err != nil {
+				var none V
+				return none, err
 			}
-			return codec.Decode(data)
+			return codec.Decode(plain)
 		},
-	}, nil
+	}
+	adapter.RegisterWrapper(wrapper, codec, decompress)
+	return wrapper, nil
 }

@@ -1,5 +1,5 @@
 // Package adapter is the API through which the module goredis uses the root module's internals. It exposes L1's cache
-// of Redis replies to a client library that sends its own commands.
+// of Redis replies to a client library that sends its own commands. The module compress uses [RegisterWrapper].
 //
 // Users can upgrade the root module without goredis, so this API must stay compatible: see scripts/boundary. It names
 // no type of another internal package. Its types are concrete, because an interface would make arguments escape to the

@@ -33,10 +33,10 @@ type Codec struct {
 	MaxBytes  int // 0 means the limit of Redis
 	Logger    *slog.Logger
 
-	IsJSON     bool // the codec is the default one
-	Borrows    bool // a value may share memory with its encoded bytes
-	Unused     bool // there is no Redis, so values are encoded only to check MaxBytes
-	CompareAll bool // compare every value with its round trip, not a sample
+	JSON       Unwrap // nil unless the codec is the default one, which may be compressed
+	Borrows    bool   // a value may share memory with its encoded bytes
+	Unused     bool   // there is no Redis, so values are encoded only to check MaxBytes
+	CompareAll bool   // compare every value with its round trip, not a sample
 
 	Undecodable, Oversized atomic.Uint64
 
@@ -113,6 +113,8 @@ func (c *Codec) own(data []byte) []byte {
 	}
 	return own
 }
+
+func (c *Codec) isJSON() bool { return c.JSON != nil }
 
 // encode marshals a value, and checks that the result can be stored. If only that check fails, it returns the data with
 // the error.

@@ -199,8 +199,9 @@ func (c *Codec) KeepsAll(data []byte) bool {
 	if c.fidelity.lost.Load() != nil {
 		return false
 	}
-	if c.IsJSON {
-		return coverageOf(t) == coverage{} && !stdjson.MayHaveReplacedBytes(data)
+	if c.isJSON() {
+		text, err := c.JSON(c.own(data))
+		return err == nil && coverageOf(t) == coverage{} && !stdjson.MayHaveReplacedBytes(text)
 	}
 	return t.Kind() <= reflect.Float64 || t.Kind() == reflect.String || t == reflect.TypeFor[[]byte]()
 }
@@ -211,7 +212,7 @@ func (c *Codec) Damage(decoded erased.Value, stored []byte) string {
 	if lost := c.fidelity.lost.Load(); lost != nil {
 		return *lost
 	}
-	if !c.IsJSON {
+	if !c.isJSON() {
 		return ""
 	}
 	gaps := coverageOf(c.Type)
@@ -230,7 +231,7 @@ func (c *Codec) Damage(decoded erased.Value, stored []byte) string {
 // WarnOfType logs a warning if the value type has a field that JSON can decode only while it is nil, such as a protobuf
 // oneof.
 func (c *Codec) WarnOfType() {
-	if !c.IsJSON || c.Unused {
+	if !c.isJSON() || c.Unused {
 		return
 	}
 	gaps := coverageOf(c.Type)

@@ -49,7 +49,7 @@ func (c *Codec) compare(given, returned erased.Value) {
 	forms := comparison{left: maxCompared}
 	forms.report = func(kind difference, field, why string) {
 		remedy := "export the field with a concrete type, or set Config.Codec"
-		if forms.taggable && c.IsJSON {
+		if forms.taggable && c.isJSON() {
 			remedy = `give the field a concrete type, tag it json:"-", or set Config.Codec`
 		}
 		if kind == lost {

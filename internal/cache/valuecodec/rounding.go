@@ -17,10 +17,10 @@ import (
 // Rounds encodes the value again and compares the numbers, because a custom JSON method may hide an interface, or fill
 // it exactly. A type without an interface rounds only in its own float fields, which does not count as a loss.
 func (c *Codec) Rounds(decoded erased.Value, stored []byte) bool {
-	if !c.IsJSON || !hasInterface(c.Type, make(map[reflect.Type]bool)) {
+	if !c.isJSON() || !hasInterface(c.Type, make(map[reflect.Type]bool)) {
 		return false
 	}
-	before := largeNumbers(c.own(stored))
+	before := c.largeNumbers(c.own(stored))
 	if len(before) == 0 {
 		return false
 	}
@@ -28,7 +28,7 @@ func (c *Codec) Rounds(decoded erased.Value, stored []byte) bool {
 	if err != nil {
 		return false
 	}
-	after := largeNumbers(encoded)
+	after := c.largeNumbers(encoded)
 	for digits, count := range before {
 		float, _ := strconv.ParseFloat(digits, 64)
 		if rounded := digitsOf(float); after[digits] < count && after[rounded] > before[rounded] {
@@ -38,8 +38,13 @@ func (c *Codec) Rounds(decoded erased.Value, stored []byte) bool {
 	return false
 }
 
-// largeNumbers counts how often each number of magnitude 2⁵³ or more occurs in JSON. The map's keys are decimal digits.
-func largeNumbers(data []byte) map[string]int {
+// largeNumbers counts how often each number of magnitude 2⁵³ or more occurs in an encoded value. The map's keys are
+// decimal digits.
+func (c *Codec) largeNumbers(encoded []byte) map[string]int {
+	data, err := c.JSON(encoded)
+	if err != nil {
+		return nil
+	}
 	data = bytes.TrimSpace(bytes.TrimPrefix(data, []byte(byteOrderMark)))
 	if !json.Valid(data) {
 		return nil
