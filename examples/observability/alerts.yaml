@@ -182,7 +182,8 @@ groups:
           description: >-
             Readers get the loader's error or, with Config.FailSafe, the last good value.
           action: >-
-            Check the source. timeout means Config.LoadTimeout, or a timeout inside your loader. If no caller gets the error,
+            Check the source. timeout means Config.LoadTimeout, or a timeout inside your loader.
+            canceled means that the readers left before the load ended. If no caller gets the error,
             the log has it under "nearcache: a loader failed". Otherwise see the log of your program.
 
       - alert: NearcacheFailSafeServing
