@@ -3,6 +3,8 @@ package tags
 import (
 	"context"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
@@ -35,8 +37,9 @@ func (c cachedGenerations) GetMany(
 	return found, c.Pipeline.GetMany(ctx, names, o, readthrough.Items[Generation](found))
 }
 
-func (c cachedGenerations) Prefetch(names []string) {
-	c.Scope.Go(context.Background(), func(ctx context.Context) {
+func (c cachedGenerations) Prefetch(ctx context.Context, names []string) {
+	traced := trace.ContextWithSpanContext(context.Background(), trace.SpanContextFromContext(ctx))
+	c.Scope.Go(traced, func(ctx context.Context) {
 		c.GetMany(ctx, names, readthrough.Options{Flags: readthrough.Optional | readthrough.Expected})
 	})
 }

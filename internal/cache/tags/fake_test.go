@@ -160,7 +160,7 @@ func (f *fake) Invalidate(key string, _ localcache.Cause) {
 
 func (f *fake) CircuitOpen(string) bool                  { return false }
 func (f *fake) EvictIf(string, func(Generation) bool)    {}
-func (f *fake) Prefetch([]string)                        {}
+func (f *fake) Prefetch(context.Context, []string)       {}
 func (f *fake) Peek(string) (Generation, bool)           { return Generation{}, false }
 func (f *fake) Changes() uint64                          { return 0 }
 func (f *fake) Announce(context.Context, []string) error { return nil }

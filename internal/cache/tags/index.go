@@ -29,8 +29,8 @@ type Generations interface {
 	// Cached returns the generation that L1 holds for the tag name head+tail, or nil.
 	Cached(ctx context.Context, head, tail string, q readthrough.Query) *Generation
 	GetMany(ctx context.Context, names []string, o readthrough.Options) (map[string]Generation, readthrough.Report)
-	Peek(name string) (g Generation, held bool) // returns what L1 holds, even if reads may not use it
-	Prefetch(names []string)                    // fills L1 with existing generations, in the background
+	Peek(name string) (g Generation, held bool)   // returns what L1 holds, even if reads may not use it
+	Prefetch(ctx context.Context, names []string) // fills L1 with existing generations, in the background
 	Query(context.Context, readthrough.Options) readthrough.Query
 	EvictIf(name string, matches func(Generation) bool)
 	Changes() uint64

@@ -254,7 +254,7 @@ func (x *Index) createInto(ctx context.Context, read *reading, names []string, o
 		lists.Put(&read.created, name, true)
 	}
 	if len(created) > 0 {
-		x.Generations.Prefetch(slices.Collect(maps.Keys(created)))
+		x.Generations.Prefetch(ctx, slices.Collect(maps.Keys(created)))
 	}
 	others := lists.Filter(names, func(name string) bool { return !read.created[name] })
 	for _, name := range x.readInto(ctx, read, others, o) {
