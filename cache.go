@@ -153,7 +153,7 @@ func (c *cache) open(client *client, config erasedConfig, role tagRole) error {
 	m := &member{entry: node.Cache{Name: config.Name, Prefix: config.Prefix}, tagged: role.items}
 	m.absence = absenceOf(config.NotFound)
 	m.entry.LoaderInfo.Configured = config.loads() || role.generations
-	m.entry.Reloads = config.loads() || role.itemsLoad
+	m.entry.LoaderInfo.Reloads = config.loads() || role.itemsLoad
 	m.entry.Member = m
 	m.entry.Typed = m
 	err := n.Caches.Register(&m.entry, func() {

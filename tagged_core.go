@@ -75,11 +75,10 @@ func openTagged(owner *Client, config erasedConfig, tagsOf func(key string) []st
 		Items:    keycodec.Space{Cache: config.Name, Prefix: config.Prefix + itemsPrefix},
 		TagKeys:  keycodec.Space{Cache: config.Name + " tags", Prefix: config.Prefix + tagsPrefix},
 		LeaseTTL: config.withDefaults().LoadTimeout + client.options.RemoteTimeout,
-		Restores: config.loads(),
 		Embedded: n.Embedded != nil,
 	}
 	t := &tagged{index: index}
-	index.HasLoader = func() bool { return t.items.member.entry.LoaderInfo.HasLoader() }
+	index.LoaderInfo = func() *node.LoaderInfo { return &t.items.member.entry.LoaderInfo }
 	role := tagRole{items: t}
 	if !n.NoRedis {
 		index.Redis = n.Remote
@@ -89,7 +88,7 @@ func openTagged(owner *Client, config erasedConfig, tagsOf func(key string) []st
 	} else if !n.Unbounded {
 		index.Watermark = n.Servers.All()[0].Shard.AsOf
 	}
-	if err := t.openGenerations(client, config.NotFound); err != nil {
+	if err := t.openGenerations(client, config); err != nil {
 		return nil, err
 	}
 	config.Prefix = index.Items.Prefix
@@ -102,14 +101,14 @@ func openTagged(owner *Client, config erasedConfig, tagsOf func(key string) []st
 
 // openGenerations makes the inner cache that holds each tag's generation, the random number that InvalidateTag
 // replaces. It connects t.index to that cache.
-func (t *tagged) openGenerations(client *client, notFound error) error {
+func (t *tagged) openGenerations(client *client, items erasedConfig) error {
 	c, index := &t.generations, t.index
 	config := Config[tags.Generation]{
 		Name: index.TagKeys.Cache, Prefix: index.TagKeys.Prefix, TTL: tags.GenerationTTL,
 		Codec: Codec[tags.Generation]{Encode: tags.Generation.Encode, Decode: tags.Decode},
 		// A failure to read a tag reaches the item's reader. Setting NotFound keeps that failure from matching the
 		// user's Config.NotFound, which would mean that the item does not exist.
-		NotFound: notFound,
+		NotFound: items.NotFound,
 	}
 	index.Renew = func(ctx context.Context, tagNames []string) error {
 		if len(tagNames) == 0 {
@@ -134,7 +133,7 @@ func (t *tagged) openGenerations(client *client, notFound error) error {
 	if client.node.NoRedis {
 		index.Renew, config.Load = c.deleteMany, index.LoadLocal
 	}
-	if err := c.open(client, erase(config), tagRole{generations: true, itemsLoad: index.Restores}); err != nil {
+	if err := c.open(client, erase(config), tagRole{generations: true, itemsLoad: items.loads()}); err != nil {
 		return err
 	}
 	c.reads.Missed = t.noteTagMiss

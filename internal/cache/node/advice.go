@@ -40,7 +40,7 @@ func (n *Node) WarnOfMirroredLoaders(caches ...*Cache) {
 	for _, m := range n.Mirrors.all() {
 		for _, c := range caches {
 			overlap := strings.HasPrefix(c.Prefix, m.Prefix) || strings.HasPrefix(m.Prefix, c.Prefix)
-			if overlap && c.Reloads {
+			if overlap && c.LoaderInfo.Reloads {
 				n.WarnOnce("nearcache: a mirror shares keys with a cache that has a loader, so a failover can delete them: "+
 					"write them with a Redis client, or with a cache without Load and LoadMany",
 					slog.String("mirror", m.Name), slog.String("cache", c.Name))

@@ -58,10 +58,6 @@ type Cache struct {
 	LoaderInfo      LoaderInfo
 	LagTTL, GoneTTL time.Duration // the TTLs of the tombstones for SourceLag and FailSafe; 0 for none
 
-	// Reloads means that the user's Config has Load or LoadMany, so invalidations are repeated after a failover. Unlike
-	// LoaderInfo.Configured, it is false for the generations of a Tagged cache without them.
-	Reloads bool
-
 	// Locations is nil unless the cache holds the items of a Tagged.
 	Locations Locations
 

@@ -82,7 +82,7 @@ func (l *listener) Repeatable(key string) (name string, ok bool) {
 	c := l.Caches.holder(key)
 	hasNoFailover := l.Embedded != nil
 	switch {
-	case c == nil || !c.Reloads || hasNoFailover || strings.Contains(key, l2.ReservedPrefix):
+	case c == nil || !c.LoaderInfo.Reloads || hasNoFailover || strings.Contains(key, l2.ReservedPrefix):
 		return "", false
 	case c.Locations != nil:
 		return c.Locations.NameOf(key)

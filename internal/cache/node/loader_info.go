@@ -2,13 +2,30 @@ package node
 
 import "sync/atomic"
 
-// A LoaderInfo records whether a cache can load its items again, and so whether deleting a key from Redis is safe. All
-// methods may be called from any goroutine.
+// A LoaderInfo answers whether a cache can load an item again, and so whether the library may delete its Redis key
+// although no call has asked for that. There are three answers, from the strictest to the widest:
+//
+//	                                           Reloads   Configured   HasLoader
+//	Load or LoadMany, and such a cache's tags  yes       yes          yes
+//	the tags of any other cache                no        yes          yes
+//	only GetFunc, once it has been called      no        no           yes
+//
+// A loader of GetFunc may only supply a default, such as an empty cart, for an item that exists only in Redis. A tag
+// can always get a new generation, but that loses its items. So a deletion that is more often needless needs a stricter
+// answer:
+//
+//	Reloads     the repeat after a failover        It may hit another node's later write.
+//	            the warning of a mirror's keys     It predicts that repeat.
+//	Configured  a write whose caller has left      Redis is healthy, and may hold the only copy.
+//	            an Update that has lost its reply  The same.
+//	HasLoader   a write that Redis has failed      The old value would stay.
+//	            an unfinished or uncommitted Store The database may differ from Redis.
+//	            an invalidation from the bus       Its sender cannot delete the key in this Redis.
+//	            Health                             It deletes nothing, and asks whether reads survive an outage.
+//
+// Set the fields before use. All methods may be called from any goroutine.
 type LoaderInfo struct {
-	// Configured means that the cache can restore each item by itself, as with Config.Load. Set it before use. A loader
-	// of GetFunc does not count: it may only supply a default, such as an empty cart, for an item that exists only in
-	// Redis.
-	Configured bool
+	Reloads, Configured bool
 
 	getFunc atomic.Bool
 	read    atomic.Bool

@@ -105,7 +105,7 @@ func (x *Index) Translate(full string) (isItem bool) {
 	switch {
 	case x.Redis == nil && located:
 		x.Node.Invalidate(x.TagKeys.Full(ownName(key)), localcache.Broadcast)
-	case x.Redis != nil && x.HasLoader():
+	case x.Redis != nil && x.LoaderInfo().HasLoader():
 		// A key without valid tags has no item, also if the tags function panics.
 		_ = usercode.Run(func() {
 			if _, err := x.namesOf(key); err == nil {

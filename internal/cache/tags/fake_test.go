@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -38,7 +39,7 @@ type fake struct {
 func (f *fake) index(tags ...string) *Index {
 	return &Index{
 		Tags: func(string) []string { return tags }, Items: keycodec.Space{Prefix: "item:"}, TagKeys: keycodec.Space{Prefix: tagPrefix},
-		Generations: f, Node: f, Redis: f, HasLoader: func() bool { return true },
+		Generations: f, Node: f, Redis: f, LoaderInfo: usesGetFunc(true),
 		Renew: func(_ context.Context, names []string) error {
 			for _, name := range names {
 				data, _ := NewGeneration().Encode()
@@ -168,3 +169,11 @@ func (f *fake) Announce(context.Context, []string) error { return nil }
 func (f *fake) AwaitPeers(context.Context, localcache.Instant) {}
 
 func (f *fake) Unavailable(_ string, cause error) error { return errs.Join(errs.ErrUnavailable, cause) }
+
+func usesGetFunc(uses bool) func() *node.LoaderInfo {
+	info := new(node.LoaderInfo)
+	if uses {
+		info.NoteGetFunc()
+	}
+	return func() *node.LoaderInfo { return info }
+}

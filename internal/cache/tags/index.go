@@ -12,6 +12,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -87,9 +88,8 @@ type Index struct {
 	// client has no such watermark.
 	Watermark func() localcache.Instant
 
-	HasLoader func() bool
-	Restores  bool // the cache has Load or LoadMany: see node.LoaderInfo
-	LeaseTTL  time.Duration
+	LoaderInfo func() *node.LoaderInfo // of the cache of the items
+	LeaseTTL   time.Duration
 
 	// changes counts this node's writes and invalidations that Generations.Changes omits. Each makes the items that
 	// were cached during an outage, or without Redis, unreachable: see throwaway.

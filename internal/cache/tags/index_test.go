@@ -149,7 +149,7 @@ func TestAWriteThatCannotLocateItsItemBecomesADeletion(t *testing.T) {
 	}{{Set, true, true}, {Set, false, false}, {deleting, false, true}, {Touch, true, false}} {
 		var f fake
 		x := f.index("a")
-		x.HasLoader = func() bool { return c.loads }
+		x.LoaderInfo = usesGetFunc(c.loads)
 		stored, err := write(t, &f, x, Set)
 		must(t, err)
 		f.down = errs.ErrUnavailable

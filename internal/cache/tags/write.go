@@ -114,7 +114,7 @@ func (x *Index) write(ctx context.Context, change Change, keys, taggings []strin
 // returns the write's error. Without a loader, Redis may hold the only copy, so nothing is deleted. If the write failed
 // only because the caller's context ended, a loader of GetFunc does not count as a loader.
 func (x *Index) reloadLater(ctx context.Context, key string, cause error) error {
-	if !x.HasLoader() || !x.Restores && send.Expired(ctx) {
+	if info := x.LoaderInfo(); !info.HasLoader() || !info.Configured && send.Expired(ctx) {
 		return cause
 	}
 	return x.deleteLater(key, cause)

@@ -160,7 +160,7 @@ var faults = []fault{
 	{"failover: the repeat deletes a later plain write", "internal/redis/l2/acknowledged.go",
 		"a.forget(key)", "if !PLANTED { OLD }"},
 	{"failover: a cache without a loader repeats", "internal/cache/node/listener.go",
-		"!c.Reloads", "OLD && !PLANTED"},
+		"!c.LoaderInfo.Reloads", "OLD && !PLANTED"},
 
 	// Sessions.
 	{"a request with a token does not fence", "session/session.go",
