@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -159,6 +160,25 @@ func TestFetchGoesOnBesideAHedgedLoad(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Each fetch takes 600 ms. If the reader ended its fetch at half time, neither a new fetch nor the source would be in time.
+func TestSlowRedisAnswersBeforeASlowerSource(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		db, server := &source{took: 2 * time.Second}, StartMemory(t)
+		proxy := StartProxy(t, server)
+		cache := StringCache(t, Open(t, OptionsFor(proxy)), db.load)
+		server.Do(t, "SET", Prefix+"k", "stored")
+		proxy.SetIntercept(func(args []string) ([]string, bool) {
+			if strings.HasSuffix(args[0], "GET") {
+				time.Sleep(600 * ms)
+			}
+			return args, true
+		})
+		if got, err := cache.Get(within(t, time.Second), "k"); got != "stored" || db.queries.Load() != 1 {
+			t.Errorf("got %q, %v beside %d hedged loads", got, err, db.queries.Load())
+		}
+	})
 }
 
 // Earlier loads say nothing about the next item. If that is slow too, its hedged load is wasted.
