@@ -19,27 +19,46 @@ func memory(context.Context, *redistest.Server, int) ([]row, error) {
 	const budget = 64 << 20
 	var rows []row
 	for _, size := range []int{32, 1 << 10, 64 << 10} {
-		before := heap()
-		cache, err := localcache.New(localcache.Options{MaxBytes: budget})
+		used, items, err := overfill(budget, size, 10*budget/size)
 		if err != nil {
 			return nil, err
 		}
-		shard := cache.NewShard()
-		shard.Renew(localcache.Now())
-		view := localcache.NewView[string](cache, "memory")
-		for written, i := 0, 0; written < 10*budget; i++ {
-			key := view.Key(fmt.Sprint(i))
-			view.Fill(key, view.Token(key, shard), strings.Repeat("x", size), localcache.Never, int64(size))
-			written += size
-		}
-		cache.Wait()
-		used := heap() - before
-		items := cache.Stats().Items
-		cache.Close()
 		rows = append(rows, atMost(fmt.Sprintf("heap against MaxBytes, values of %d B", size), float64(used)/budget, 1.25,
 			fmt.Sprintf(" (%d items, %d B each)", items, used/max(items, 1))))
 	}
 	return rows, nil
+}
+
+// entries counts the values of 30 bytes that L1 holds when it is full.
+func entries(context.Context, *redistest.Server, int) (rows []row, err error) {
+	for _, budget := range []int{4 << 20, 12 << 20, 64 << 20} {
+		used, items, err := overfill(budget, 30, budget/30)
+		if err != nil {
+			return nil, err
+		}
+		what := fmt.Sprintf("heap against MaxBytes of %d MiB, values of 30 B", budget>>20)
+		rows = append(rows, atMost(what, float64(used)/float64(budget), 1.25, fmt.Sprintf(" (%d items)", items)))
+	}
+	return rows, nil
+}
+
+// overfill writes values of one size into a new L1, and returns its heap and its number of entries.
+func overfill(budget, size, values int) (used, items int64, err error) {
+	before := heap()
+	cache, err := localcache.New(localcache.Options{MaxBytes: int64(budget)})
+	if err != nil {
+		return 0, 0, err
+	}
+	defer cache.Close()
+	shard := cache.NewShard()
+	shard.Renew(localcache.Now())
+	view := localcache.NewView[string](cache, "memory")
+	for i := range values {
+		key := view.Key(fmt.Sprint(i))
+		view.Fill(key, view.Token(key, shard), strings.Repeat("x", size), localcache.Never, int64(size))
+	}
+	cache.Wait()
+	return heap() - before, cache.Stats().Items, nil
 }
 
 func heap() int64 {

@@ -12,7 +12,7 @@ import (
 // serveReads that miss.
 const readTurns = 100
 
-var readSuites = []string{"hit", "tagged hit", "getmany", "miss", "delete"}
+var readSuites = []string{"hit", "tagged hit", "getmany", "miss", "miss with a deadline", "cold load", "delete"}
 
 // readsAgainst compares the time of reads and deletions with that of another build. Each sample comes from a new pair
 // of processes, as in writesAgainst.

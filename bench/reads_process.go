@@ -25,7 +25,7 @@ func serveTurns(ctx context.Context) error {
 
 // serveReads runs turns of single calls. It gets a name from readSuites, and replies with the nanoseconds of one call.
 func serveReads(ctx context.Context) error {
-	const hot, cold = 1024, 1 << 16
+	const hot, cold = 1024, 1 << 17
 	server, err := redistest.Run(ctx, redistest.Config{})
 	if err != nil {
 		return err
@@ -39,8 +39,8 @@ func serveReads(ctx context.Context) error {
 	if _, err := seed(ctx, data, hot+cold); err != nil {
 		return err
 	}
-	// No read calls this loader, but with it the node remembers each deletion for a failover.
-	load := func(context.Context, string) (string, error) { return "", nearcache.ErrNotFound }
+	// With a loader, the node also remembers each deletion for a failover.
+	load := func(context.Context, string) (string, error) { return "a loaded value", nil }
 	// The tagged cache lies under this cache's prefix, which causes a warning.
 	onlyErrors := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	options := nearcache.Options{MaxBytes: 256 << 20, Logger: onlyErrors}
@@ -67,6 +67,13 @@ func serveReads(ctx context.Context) error {
 		return err
 	}
 
+	getInTime := func(key string) error {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, err := cache.Get(ctx, key)
+		return err
+	}
+
 	return serveRounds(func(suite string) (nanoseconds float64, err error) {
 		calls, began := 0, time.Now()
 		switch suite {
@@ -86,6 +93,14 @@ func serveReads(ctx context.Context) error {
 		case "miss":
 			for ; calls < 100 && err == nil; calls++ {
 				_, err = cache.Get(ctx, takeUnread(1)[0])
+			}
+		case "miss with a deadline":
+			for ; calls < 100 && err == nil; calls++ {
+				err = getInTime(takeUnread(1)[0])
+			}
+		case "cold load":
+			for ; calls < 30 && err == nil; calls++ {
+				err = getInTime(takeUnread(1)[0] + "cold")
 			}
 		case "delete":
 			for ; calls < 100 && err == nil; calls++ {

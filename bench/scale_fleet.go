@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -105,9 +104,9 @@ func (f *liveFleet) counters(ctx context.Context) (u usage, err error) {
 	u.Commands = field("total_commands_processed")
 	u.SocketWrites = field("total_writes_processed")
 
-	var own syscall.Rusage
-	err = errors.Join(err, syscall.Getrusage(syscall.RUSAGE_SELF, &own))
-	u.NodeCPU = time.Duration(own.Utime.Nano() + own.Stime.Nano()).Seconds()
+	cpu, cpuErr := processCPU()
+	err = errors.Join(err, cpuErr)
+	u.NodeCPU = cpu.Seconds()
 	u.Queries = float64(f.source.queries.Load())
 	for _, node := range f.nodes {
 		if node.hits != nil {
