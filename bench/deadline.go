@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"runtime"
@@ -76,7 +77,8 @@ func deadlines(ctx context.Context, server *redistest.Server, rounds int) ([]row
 	deletion, deletionAside := add(remove, &stored, time.Second), add(aside.Del, &stored, time.Second)
 	for range turns {
 		for _, c := range all {
-			if err := c.turn(ctx, calls); err != nil {
+			// The fence keeps a turn's last invalidations out of the next turn.
+			if err := errors.Join(client.Fence(ctx), c.turn(ctx, calls)); err != nil {
 				return nil, err
 			}
 		}
