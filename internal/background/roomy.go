@@ -1,18 +1,24 @@
 package background
 
-// Go runs do on a new goroutine whose stack has room for a command to Redis. Otherwise the stack would double several
-// times on the way to the connection, which costs more than the rest of the goroutine.
+// GrowStack gives a new goroutine's stack room for a command to Redis. Otherwise the stack would double several times
+// on the way to the connection, which costs more than the rest of the goroutine.
+func GrowStack() { grow[commandFrame](0) }
+
+// GrowStackDeep is GrowStack with room for the read pipeline too.
+func GrowStackDeep() { grow[readFrame](0) }
+
+// Go runs do on a new goroutine, after GrowStack. It allocates once more than a go statement.
 func Go(do func()) {
 	go func() {
-		grow[commandFrame](0)
+		GrowStack()
 		do()
 	}()
 }
 
-// GoDeep is Go with a larger stack, which also has room for the read pipeline.
+// GoDeep is Go with GrowStackDeep. Released modules may call it: see scripts/boundary.
 func GoDeep(do func()) {
 	go func() {
-		grow[readFrame](0)
+		GrowStackDeep()
 		do()
 	}()
 }

@@ -49,7 +49,10 @@ func Run(do func()) *Ending {
 // sends the result of caught. The channel is buffered, so the caller may abandon it.
 func Go[T any](do func() T, caught func(*Ending) T) <-chan T {
 	result := make(chan T, 1)
-	background.Go(func() { Catch(func() { result <- do() }, func(e *Ending) { result <- caught(e) }) })
+	go func() {
+		background.GrowStack()
+		Catch(func() { result <- do() }, func(e *Ending) { result <- caught(e) })
+	}()
 	return result
 }
 

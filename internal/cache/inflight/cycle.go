@@ -70,7 +70,7 @@ func (l *Claim) visit(seen map[*Call]bool, do func(*Call, *wait)) {
 func (f *Flight[T]) Watch(ctx context.Context) (_ context.Context, release func()) {
 	call := CallOf(ctx)
 	if call == nil {
-		return ctx, func() {}
+		return ctx, noRelease
 	}
 	ctx, cancel := background.WithCancelCause(ctx)
 	waitGraph.Lock()
@@ -78,7 +78,7 @@ func (f *Flight[T]) Watch(ctx context.Context) (_ context.Context, release func(
 	seen := make(map[*Call]bool)
 	if f.blocker.visit(seen, func(*Call, *wait) {}); seen[call] {
 		cancel(call.cycle())
-		return ctx, func() {}
+		return ctx, noRelease
 	}
 	w := &wait{&f.blocker, cancel}
 	call.setWaits(append(call.waits, w))
@@ -89,6 +89,9 @@ func (f *Flight[T]) Watch(ctx context.Context) (_ context.Context, release func(
 		call.setWaits(slices.DeleteFunc(call.waits, func(other *wait) bool { return other == w }))
 	}
 }
+
+// noRelease is no function literal, because a literal in a generic method allocates.
+func noRelease() {}
 
 // BlockOn records that the flight waits for a load. If that load's loader waits for the flight too, directly or through
 // other loaders, its read fails with an ErrLoadCycle.

@@ -94,11 +94,12 @@ func (n *Node) spawn(ctx context.Context, cache *background.Work, do func(contex
 }
 
 func (n *Node) run(ctx context.Context, owner *background.Work, do func(context.Context)) {
-	background.GoDeep(func() {
+	go func() {
+		background.GrowStackDeep()
 		defer n.Work.End()
 		defer owner.End()
 		n.Survive(func() { do(owner.WithValues(ctx)) })
-	})
+	}()
 }
 
 // Survive calls do, which may call the user's code, and logs a panic instead of crashing. The log omits the panic's

@@ -158,8 +158,9 @@ func (c *connector) Do(ctx context.Context, command rueidis.Completed) rueidis.R
 			return result
 		}
 	}
+	unsent := command // capturing command itself would move it to the heap in every call
 	return c.sendShared(ctx, 1, tried, func(ctx context.Context) []rueidis.RedisResult {
-		return sendOn(ctx, c.Client, command)
+		return sendOn(ctx, c.Client, unsent)
 	})[0]
 }
 
@@ -210,7 +211,9 @@ func (c *connector) mayShare(n int) bool {
 // sendOn sends commands in one round trip. It uses Do for a single command, because only rueidis's Do can unblock a
 // blocking command when its context ends.
 func sendOn(ctx context.Context, redis rueidis.CoreClient, commands ...rueidis.Completed) []rueidis.RedisResult {
-	if len(commands) == 1 {
+	_, isConnector := redis.(*connector)
+	onlyWraps := isConnector && len(commands) == 1 && commands[0].IsBlock() // connector.Do would call DoMulti with a new slice
+	if len(commands) == 1 && !onlyWraps {
 		return []rueidis.RedisResult{redis.Do(ctx, commands[0])}
 	}
 	return redis.DoMulti(ctx, commands...)

@@ -36,10 +36,11 @@ func (r *Store) runDeletion(
 	defer request.Leave()
 	ended := make(chan error, 1)
 	r.Work.More()
-	background.Go(func() {
+	go func() {
+		background.GrowStack()
 		defer r.Work.End()
 		ended <- do(request)
-	})
+	}()
 	select {
 	case err := <-ended:
 		return err

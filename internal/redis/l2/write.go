@@ -75,7 +75,8 @@ func (r *Store) writeAsync(ctx context.Context, w keyWrite, redis rueidis.Client
 		detached = trace.ContextWithSpan(ownCommand, span)
 	}
 	ended := make(chan outcome, 1)
-	background.Go(func() {
+	go func() {
+		background.GrowStack()
 		var o outcome
 		failures, done := r.Pending.awaitDeletesFor(detached, w.overwrites, w.key)
 		if o.err = reply.FirstError(failures...); o.err == nil {
@@ -83,7 +84,7 @@ func (r *Store) writeAsync(ctx context.Context, w keyWrite, redis rueidis.Client
 			done(w.key, o.err)
 		}
 		ended <- o
-	})
+	}()
 	if o, answered := send.Await(ctx, ended); answered {
 		return o.ok, o.err
 	}
