@@ -9,7 +9,7 @@ const (
 	// rebuildAfterFills is the number of fills per entry after which ristretto is rebuilt with a new hash seed, if the
 	// cache is over half full. Cold keys that share frequency counters with hot keys are never evicted, and accumulate.
 	// Rebuilding gains two points of hit ratio in a small cache under a long Zipf load.
-	rebuildAfterFills = 32
+	rebuildAfterFills = 16
 )
 
 // resize moves the entries to a new ristretto cache if the current one is too old or has the wrong size. ristretto
