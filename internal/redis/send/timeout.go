@@ -29,7 +29,8 @@ type timed struct {
 
 // withLazyTimeout returns a context that ends after a time, or with ctx. The caller must call cancel.
 func withLazyTimeout(ctx context.Context, after time.Duration) *lazyTimeout {
-	l := &lazyTimeout{Context: ctx, deadline: time.Now().Add(after), cancellable: ctx.Done() != nil}
+	_, isNested := ctx.(*lazyTimeout) // its Done is never nil, and would start its timer
+	l := &lazyTimeout{Context: ctx, deadline: time.Now().Add(after), cancellable: isNested || ctx.Done() != nil}
 	if sooner, ok := ctx.Deadline(); ok && sooner.Before(l.deadline) {
 		l.deadline = sooner
 	}
