@@ -18,7 +18,8 @@ import (
 // FailSafe may still serve the value afterwards.
 //
 // If d is below 1 ms, nothing stores the result, and a refresh deletes the value that it would have replaced. The
-// result is still shared with the readers that wait for the load. So put the user into the key of a private response.
+// loading node drops its last good value. The result is still shared with the readers that wait for the load, so put
+// the user into the key of a private response.
 //
 // A limit belongs to one key of one loader call, and is not stored. Set, Touch and Update ignore it, and so does an
 // outer loader that reads the item. A refresh through Config.Load does not know the limit of a GetFunc's loader.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/background"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
@@ -165,4 +166,22 @@ func TestLimitTTLWarnsOnceOfMistakes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Otherwise SoftTimeout would answer every read of a slow, healthy source with the old value, until MaxAge.
+func TestUnstoredResultEndsTheLastGoodValue(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		cache := NewCache(t, Open(t, OptionsFor(StartRedis(t))), nearcache.Config[string]{
+			TTL: time.Second, FailSafe: nearcache.FailSafe{MaxAge: time.Hour, SoftTimeout: 200 * time.Millisecond},
+			Load: func(ctx context.Context, key string) (string, error) {
+				nearcache.LimitTTL(ctx, key, 0)
+				return "new", background.Pause(ctx, 300*time.Millisecond)
+			},
+		})
+		Check(t, cache.Set(t.Context(), "k", "old"))
+		for _, want := range []string{"old", "old", "new", "new"} { // from Redis, from FailSafe, and then loaded
+			Want(t, cache, "k", want)
+			time.Sleep(2 * time.Second)
+		}
+	})
 }
