@@ -57,6 +57,9 @@ func TestEverydayForms(t *testing.T) {
 		"Update of a table": {want: firstRenamed, run: func(tx *gorm.DB) error {
 			return tx.Table("users").Where("id = ?", "1").Update("name", "new").Error
 		}},
+		"Update of a quoted table": {want: firstRenamed, run: func(tx *gorm.DB) error {
+			return tx.Table(tx.Statement.Quote("users")).Where("id = ?", "1").Update("name", "new").Error
+		}},
 		"Delete of a table": {want: firstDeleted, run: func(tx *gorm.DB) error {
 			return tx.Table("users").Where("id = ?", "1").Delete(nil).Error
 		}},
@@ -127,6 +130,21 @@ func TestFormsOfPostgreSQL(t *testing.T) {
 		"a join": {want: firstRenamed, run: func(tx *gorm.DB) error {
 			from := clause.From{Tables: []clause.Table{{Name: "(VALUES ('1')) chosen (n)", Raw: true}}}
 			return returning(tx).Clauses(from).Where("id = chosen.n").Update("name", "new").Error
+		}},
+		// The insert of a row that refers to a user takes this lock. Two such transactions must not deadlock.
+		"beside the lock of a foreign key": {want: firstRenamed, run: func(tx *gorm.DB) error {
+			other := orm.Begin()
+			defer other.Rollback()
+			return tx.Transaction(func(tx *gorm.DB) error {
+				_ = tx.AddError(other.Exec("SELECT FROM users FOR KEY SHARE").Error)
+				_ = tx.AddError(tx.Exec("SET LOCAL lock_timeout = '5s'").Error)
+				return tx.Model(&User{}).Where("id = ?", "1").Update("name", "new").Error
+			})
+		}},
+		"a join with another id": {want: firstRenamed, run: func(tx *gorm.DB) error {
+			from := clause.From{Tables: []clause.Table{{Name: "(VALUES ('9', '1')) orders (id, user_id)", Raw: true}}}
+			ids := clause.Returning{Columns: []clause.Column{{Table: "users", Name: "id"}}}
+			return tx.Model(&[]User{}).Clauses(ids, from).Where("users.id = user_id").Update("name", "new").Error
 		}},
 		"a table outside the search path": {want: firstRenamed, run: func(tx *gorm.DB) error {
 			return tx.Transaction(func(tx *gorm.DB) error {

@@ -91,7 +91,7 @@ func register(orm *gorm.DB) error {
 
 // selectUsers finds the rows that an update or a deletion is about to change.
 func selectUsers(tx *gorm.DB) {
-	if tx.Error != nil || tx.Statement.Table != "users" {
+	if tx.Error != nil || !writesUsers(tx) {
 		return
 	}
 	ids, complete := modelIDs(tx)
@@ -111,7 +111,7 @@ func selectUsers(tx *gorm.DB) {
 // recordUsers records the statement's keys, and fails if it has changed more rows than those.
 func recordUsers(tx *gorm.DB) {
 	unchanged := tx.RowsAffected == 0 && tx.Error == nil
-	if unchanged || tx.Statement.Table != "users" {
+	if unchanged || !writesUsers(tx) {
 		return
 	}
 	ids, complete := modelIDs(tx) // now with generated IDs, and those of Returning
@@ -134,6 +134,14 @@ func recordUsers(tx *gorm.DB) {
 		keys = append(keys, "user:"+id)
 	}
 	_ = tx.AddError(changed(tx.Statement.Context, keys...))
+}
+
+func writesUsers(tx *gorm.DB) bool {
+	table := tx.Statement.Table
+	if table == "" && tx.Statement.TableExpr != nil {
+		table = tx.Statement.TableExpr.SQL
+	}
+	return table == "users" || table == tx.Statement.Quote("users")
 }
 
 // modelIDs returns the IDs in the statement's model. complete means that it has users, and each has an ID.
@@ -161,7 +169,11 @@ func modelIDs(tx *gorm.DB) (ids []string, complete bool) {
 func lockUsers(tx *gorm.DB, where ...clause.Expression) (ids []string) {
 	query := tx.Session(&gorm.Session{NewDB: true}).Unscoped().Model(&User{}).Clauses(where...)
 	query.Statement.TableExpr = tx.Statement.TableExpr // as in Table("tenant.users")
-	_ = tx.AddError(query.Clauses(clause.Locking{Strength: "UPDATE"}).Pluck("id", &ids).Error)
+	lock := clause.Locking{Strength: "UPDATE"}
+	if tx.Name() == "postgres" {
+		lock.Strength = "NO KEY UPDATE" // a stronger lock can deadlock with foreign keys
+	}
+	_ = tx.AddError(query.Clauses(lock).Pluck("id", &ids).Error)
 	return ids
 }
 
