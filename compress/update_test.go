@@ -139,3 +139,17 @@ func TestNewAcceptsAnyTypeWithAnExplicitCodec(t *testing.T) {
 		}
 	})
 }
+
+func TestUpdateAcceptsHiddenFieldsThatAreNoColumns(t *testing.T) {
+	type ignored struct {
+		Name  string
+		Short string `json:"-" gorm:"-"`
+		Long  string `json:"-" gorm:"-:all"`
+	}
+	type unmigrated struct {
+		Name string
+		Hash string `json:"-" gorm:"-:migration"`
+	}
+	checkUpdate(t, "no column", ignored{Name: "Ada"}, nil)
+	checkUpdate(t, "a column without a migration", unmigrated{Name: "Ada"}, nearcache.ErrInvalidValue)
+}

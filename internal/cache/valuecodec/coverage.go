@@ -83,7 +83,8 @@ func (c *coverage) visitFields(path string, t reflect.Type, seen map[reflect.Typ
 			c.visit(name, f.Type, seen)
 		case holdsData(f) && !isMessage(t):
 			c.dropped = cmp.Or(c.dropped, name)
-			isColumn := f.Tag.Get("db") != "-" && f.Tag.Get("gorm") != "-" && f.Tag.Get("bun") != "-"
+			gormIgnores := f.Tag.Get("gorm") == "-" || f.Tag.Get("gorm") == "-:all"
+			isColumn := f.Tag.Get("db") != "-" && !gormIgnores && f.Tag.Get("bun") != "-"
 			if f.IsExported() && isColumn {
 				c.omitted = cmp.Or(c.omitted, name)
 			}
