@@ -121,7 +121,8 @@ func (c *Cache) countBarrier(cause Cause) {
 		c.Logger().LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
 			"nearcache: ordering takes most hits: reads right after a lock, pop, script, transaction or message "+
 				"go to Redis: if no read depends on such a command, as with a rate limiter, "+
-				"add the prefix of its keys or channel to Options.UnorderedPrefixes",
+				"add the prefix of its keys or channel to Options.UnorderedPrefixes, "+
+				"or a longer prefix if locks share that one",
 			causes.attributes()...)
 	}
 }
