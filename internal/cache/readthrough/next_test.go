@@ -55,7 +55,7 @@ func TestNextStep(t *testing.T) {
 func TestWhenAReaderShouldHedge(t *testing.T) {
 	t.Parallel()
 	const now, hedgeDelay, keys = localcache.Instant(time.Hour), 100 * time.Millisecond, 10
-	limits := hedgeLimits{keys: keys, roundTrip: hedgeDelay, usualLoad: hedgeDelay / farOverdue}
+	limits := hedgeLimits{keys: keys, roundTrip: hedgeDelay}
 	longAgo := now.Add(-hedgeDelay)
 	for name, test := range map[string]struct {
 		progress
@@ -72,8 +72,6 @@ func TestWhenAReaderShouldHedge(t *testing.T) {
 		"a live node":              {progress{state: awaitingLease, keys: keys}, false},
 		"a live node's larger one": {progress{state: awaitingLease, keys: keys + 1}, true},
 		"an unresponsive node":     {progress{state: awaitingLease, unresponsive: true}, true},
-		"a late lease":             {progress{state: awaitingLease, leaseSince: longAgo + 1}, false},
-		"a far overdue lease":      {progress{state: awaitingLease, leaseSince: longAgo}, true},
 		"a write":                  {progress{state: awaitingLease}, false},
 	} {
 		if got := test.shouldHedge(now, limits); got != test.want {

@@ -135,6 +135,7 @@ func (n partlySick) setDue(t *testing.T) (keys []string) {
 func TestLimitNeitherCountsNorCancelsRefreshes(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		n := newPartlySick(t, 3*time.Second, nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5})
+		Want(t, n.Cache, "quick", "quick")
 		keys, cold := n.setDue(t), Numbered("slow and cold", 2)
 		for _, key := range keys {
 			Check(t, errorOf(n.Get(within(t, 100*ms), key)))
