@@ -116,7 +116,7 @@ func (c *cache) shutDown(ctx context.Context, prefixes ...string) error {
 
 // emptyCacheBytes is the memory of a cache's own structs, which counts towards Options.MaxBytes. The cache's handles on
 // the shared L1 (localcache.View) are counted separately. TestManyCachesAreSmall measures it.
-const emptyCacheBytes = 1700 +
+const emptyCacheBytes = 1500 +
 	int64(unsafe.Sizeof(readthrough.Pipeline{})+unsafe.Sizeof(member{})+unsafe.Sizeof(write.Writer{}))
 
 // open validates the config, assembles the cache and registers it with the client.
