@@ -69,7 +69,8 @@ type Table[T any] struct {
 	crowded atomic.Uint64
 }
 
-const stripes = 64
+// stripes is the number of locks of a table. It is small, because a client may have thousands of caches.
+const stripes = 32
 
 type stripe[T any] struct {
 	sync.Mutex
