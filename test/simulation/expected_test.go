@@ -24,7 +24,40 @@ var expectedFailures = []expectedFailure{{
 	scenario: scenario{options: []string{"bus only", "transaction"}, steps: []step{
 		{do: get}, {after: 10 * ms, do: get, inTransaction: true}, {after: 200 * ms, do: get},
 	}},
+}, {
+	name:       "without Redis, a batch loads a queued key that a nested read has loaded meanwhile",
+	guarantees: []string{"one load per key"},
+	signature: func(h *history, _ violation) bool {
+		unexplained := func(p repetition) bool { return !p.overtakesBatch() }
+		return !h.redis && !slices.ContainsFunc(h.needlessLoads(), unexplained)
+	},
+	scenario: nestedReadOfAQueuedKey,
 }}
+
+var nestedReadOfAQueuedKey = scenario{
+	options: []string{"RequireBus without Redis", "recursive loader", "RequestScoped", "derived"},
+	steps:   []step{{do: getMany, keys: 12}, {after: 450 * ms, do: getItem, level: 1}},
+}
+
+// overtakesBatch reports whether a loader's read has loaded the item after a batch had asked for it, and before that
+// batch's own load.
+func (p repetition) overtakesBatch() bool {
+	inner, batch := p.first.caller, p.second.caller
+	return inner != nil && inner.ofLoader() && batch != nil && batch.keys > 0 && batch.began.before(inner.began) && !p.overlaps()
+}
+
+func TestBatchAfterANestedLoadIsNoExpectedFailure(t *testing.T) {
+	t.Parallel()
+	h := run(t, nestedReadOfAQueuedKey)
+	repeated := h.needlessLoads()[0].second
+	later := *repeated.caller
+	later.began = repeated.began
+	repeated.caller = &later
+	_, unexpected := judge(nestedReadOfAQueuedKey, h)
+	if !slices.ContainsFunc(unexpected, func(f finding) bool { return f.guarantee == "one load per key" }) {
+		t.Errorf("the needless load is excused\n%s", h.trace())
+	}
+}
 
 // hasExtraLoad reports whether the node of a repetition has finished a hedged load between its two loads.
 func (h *history) hasExtraLoad(p repetition) bool {
