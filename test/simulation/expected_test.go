@@ -54,7 +54,7 @@ func TestBatchAfterANestedLoadIsNoExpectedFailure(t *testing.T) {
 	later.began = repeated.began
 	repeated.caller = &later
 	_, unexpected := judge(nestedReadOfAQueuedKey, h)
-	if !slices.ContainsFunc(unexpected, func(f finding) bool { return f.guarantee == "one load per key" }) {
+	if !slices.ContainsFunc(unexpected, func(f finding) bool { return f.violation.guarantee == "one load per key" }) {
 		t.Errorf("the needless load is excused\n%s", h.trace())
 	}
 }
