@@ -209,11 +209,13 @@ func (h *history) lastGood(r *read) *read {
 		if !h.redis && h.sawGap(r.node, h.askedAt(earlier)-h.config.SourceLag, r.ended.at) {
 			continue // a lost message may have been a deletion, which a lagging source does not show yet
 		}
-		flushes := func(e *event) bool {
-			return e.do == flushRedis && e.overlaps(h.askedAt(earlier)-h.margin(), r.ended.at)
+		losesTombstones := func(e *event) bool {
+			from := h.askedAt(earlier) - h.margin()
+			failsOver := e.do == rollback && from <= e.began.at && e.began.at <= r.ended.at
+			return failsOver || e.do == flushRedis && e.overlaps(from, r.ended.at)
 		}
-		if h.tracksKeys(r.node) && slices.ContainsFunc(h.events, flushes) {
-			continue // the flush has removed the tombstones
+		if h.tracksKeys(r.node) && slices.ContainsFunc(h.events, losesTombstones) {
+			continue
 		}
 		if earlier.node == r.node && earlier.ended.before(r.began) && earlier.found && earlier.ordinary() && !expired && !tainted &&
 			(h.sourced() || last.acked.at < earlier.began.at-h.margin()) && h.keptBy(earlier) <= r.began.at {

@@ -159,6 +159,7 @@ var nearMisses = []struct {
 	{"a load of the reader's own node", "a live node's load is not repeated", cacheReader, mutant{
 		behindSlowLoad(step{do: getItem, node: 1}, 400*ms), loadBeside(1, 400*ms),
 	}},
+	{"a failover with BCAST tracking", "FailSafe answers", cacheReader, mutant{failingAfterFailover(), failRead(2)}},
 	{"a late lease, before half of the time", "a live node's load is not repeated", cacheReader, mutant{
 		behindLateLease(600*ms, 400*ms), loadBeside(1, 100*ms),
 	}},

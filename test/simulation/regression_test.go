@@ -31,8 +31,19 @@ var queuedBehindABatch = scenario{options: []string{"NegativeTTL", "MaxConcurren
 	{after: 300 * ms, do: getItem, key: 1},
 }}
 
+// failingAfterFailover lets an item expire, Redis fail over, and the source fail long afterwards.
+func failingAfterFailover(options ...string) scenario {
+	return scenario{options: append(options, "FailSafe", "failover"), steps: []step{
+		{do: getItem, repeat: 1, every: 100 * ms},
+		{after: 3000 * ms, do: promoteReplica, lasts: 300 * ms},
+		{after: 12000 * ms, do: failSource, lasts: 300 * ms},
+		{after: 10 * ms, do: getItem},
+	}}
+}
+
 // regressions are scenarios that must pass without any expected failure: those of faults that have been fixed, and legal runs that a check once refused.
 var regressions = map[string]scenario{
+	"per-key tracking drops a last good value after a failover": failingAfterFailover("RequireKeyTracking"),
 	"a failover loses a Touch": {options: []string{"TTL 1m", "failover"}, steps: []step{
 		{do: get},
 		{after: 2000 * ms, do: promoteReplica, lasts: 300 * ms},
