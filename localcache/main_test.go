@@ -3,7 +3,7 @@ package localcache
 import (
 	"testing"
 
-	"go.uber.org/goleak"
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { leakcheck.Main(m) }

@@ -11,17 +11,16 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/exampletest"
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(exampletest.With(m, exampletest.Redis)) }
+func TestMain(m *testing.M) { leakcheck.Main(exampletest.With(m, exampletest.Redis)) }
 
 const patience = testutil.Patience
 

@@ -8,16 +8,16 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
-	"go.uber.org/goleak"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/exampletest"
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 func TestMain(m *testing.M) {
 	testutil.Parallel(4)
-	goleak.VerifyTestMain(exampletest.With(m, exampletest.Redis))
+	leakcheck.Main(exampletest.With(m, exampletest.Redis))
 }
 
 // patience bounds every wait for something that must happen. It only has to be long enough for a loaded machine.

@@ -10,13 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 )
 
-func TestMain(m *testing.M) {
-	// memberlist does not wait for a probe that is under way when it is shut down; it ends with its own timeout.
-	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
-}
+func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 // TestSystems runs a short measurement of every system.
 func TestSystems(t *testing.T) {

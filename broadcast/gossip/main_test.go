@@ -4,8 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"go.uber.org/goleak"
-
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
@@ -14,6 +13,5 @@ func TestMain(m *testing.M) {
 		os.Exit(runHost())
 	}
 	testutil.Parallel(12)
-	// memberlist does not wait for a probe that is under way when it is shut down; it ends with its own timeout.
-	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
+	leakcheck.Main(m)
 }

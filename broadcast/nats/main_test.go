@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
-	"go.uber.org/goleak"
 
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 		return
 	}
 	testutil.Parallel(4)
-	goleak.VerifyTestMain(m)
+	leakcheck.Main(m)
 }
 
 // serveAlone runs a server until the standard input ends, and says where it is.

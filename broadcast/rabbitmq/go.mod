@@ -5,7 +5,6 @@ go 1.26.0
 require (
 	github.com/go-nearcache/nearcache v0.0.0-20261231081103-69970e5e3474
 	github.com/rabbitmq/amqp091-go v1.16.0
-	go.uber.org/goleak v1.3.0
 )
 
 require (
@@ -17,6 +16,7 @@ require (
 	go.opentelemetry.io/otel v1.40.0 // indirect
 	go.opentelemetry.io/otel/metric v1.40.0 // indirect
 	go.opentelemetry.io/otel/trace v1.40.0 // indirect
+	go.uber.org/goleak v1.3.0 // indirect
 	golang.org/x/sys v0.50.0 // indirect
 )
 

@@ -2,14 +2,11 @@ package rabbitmq_test
 
 import (
 	"context"
-	"fmt"
-	"os"
 	"sync"
 	"testing"
 
-	"go.uber.org/goleak"
-
 	"github.com/go-nearcache/nearcache/internal/testenv/exampletest"
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/rabbittest"
 )
 
@@ -31,16 +28,10 @@ func exampleBroker(context.Context) (env []string, stop func() error, err error)
 	return []string{"AMQP_URL=" + broker().URL()}, func() error { return nil }, nil
 }
 
-func TestMain(m *testing.M) { os.Exit(run(m)) }
-
-func run(m *testing.M) int {
-	code := exampletest.With(m, exampleBroker).Run()
-	cleanup()
-	if code == 0 {
-		if err := goleak.Find(); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			code = 1
-		}
-	}
-	return code
+func TestMain(m *testing.M) {
+	leakcheck.Main(leakcheck.SuiteFunc(func() int {
+		code := exampletest.With(m, exampleBroker).Run()
+		cleanup()
+		return code
+	}))
 }

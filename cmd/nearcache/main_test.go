@@ -14,9 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
@@ -32,10 +31,7 @@ func TestMain(m *testing.M) {
 		main()
 	}
 	testutil.Parallel(5)
-	// The client of rueidis for a cluster looks at the topology up to a second after its own end, and closes the connections to a node that has left after five.
-	goleak.VerifyTestMain(m,
-		goleak.IgnoreAnyFunction("github.com/redis/rueidis.(*call).DelayDo.func1"),
-		goleak.IgnoreAnyFunction("github.com/redis/rueidis.(*clusterClient)._refresh.func2"))
+	leakcheck.Main(m)
 }
 
 // longWait ends the wait for what has to happen. No test passes by its end.

@@ -5,15 +5,11 @@ import (
 	"strings"
 	"testing"
 
-	"go.uber.org/goleak"
-
 	"github.com/go-nearcache/nearcache/examples/fixtures/transports"
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 )
 
-func TestMain(m *testing.M) {
-	// memberlist does not wait for a probe that is under way when it is shut down; it ends with its own timeout.
-	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
-}
+func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 func TestEachTransport(t *testing.T) {
 	for _, name := range transportNames {

@@ -1,10 +1,10 @@
 package codecs_test
 
 import (
-	"os"
 	"testing"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/exampletest"
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 )
 
-func TestMain(m *testing.M) { os.Exit(exampletest.With(m, exampletest.Redis).Run()) }
+func TestMain(m *testing.M) { leakcheck.Main(exampletest.With(m, exampletest.Redis)) }

@@ -3,12 +3,11 @@ package main
 import (
 	"testing"
 
-	"go.uber.org/goleak"
-
 	"github.com/go-nearcache/nearcache/internal/testenv/exampletest"
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(exampletest.With(m, exampletest.Redis)) }
+func TestMain(m *testing.M) { leakcheck.Main(exampletest.With(m, exampletest.Redis)) }
 
 func Example() {
 	main()

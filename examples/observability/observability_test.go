@@ -24,18 +24,18 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 	metricscollector "go.opentelemetry.io/proto/otlp/collector/metrics/v1"
 	tracecollector "go.opentelemetry.io/proto/otlp/collector/trace/v1"
-	"go.uber.org/goleak"
 	"go.yaml.in/yaml/v3"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/examples/observability/internal/promserver"
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/mirror"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 // patience ends the wait for what has to happen. It is long because the machine may be busy.
 const patience = time.Minute

@@ -7,15 +7,14 @@ import (
 	"strings"
 	"testing"
 
-	"go.uber.org/goleak"
-
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 func TestMain(m *testing.M) {
 	crashIfAsked()
-	goleak.VerifyTestMain(m)
+	leakcheck.Main(m)
 }
 
 func TestEveryNodeReadsWhatWasCommitted(t *testing.T) {

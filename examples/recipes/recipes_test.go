@@ -12,15 +12,15 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
-	"go.uber.org/goleak"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 func check(t *testing.T, err error) {
 	t.Helper()

@@ -14,15 +14,15 @@ import (
 	"github.com/go-redsync/redsync/v4"
 	redsyncredis "github.com/go-redsync/redsync/v4/redis/goredis/v9"
 	"github.com/redis/go-redis/v9"
-	"go.uber.org/goleak"
 
 	"github.com/go-nearcache/nearcache/goredis"
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 // attached is a client with a memory for everything that the libraries store here.
 func attached(t *testing.T, server *redistest.Server) (*redis.Client, *goredis.Near) {

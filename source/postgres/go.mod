@@ -8,7 +8,6 @@ require (
 	github.com/go-nearcache/nearcache v0.0.0-20261231081103-69970e5e3474
 	github.com/jackc/pgx/v5 v5.12.0
 	github.com/redis/rueidis v1.0.80
-	go.uber.org/goleak v1.3.0
 )
 
 require (
@@ -24,6 +23,7 @@ require (
 	go.opentelemetry.io/otel v1.40.0 // indirect
 	go.opentelemetry.io/otel/metric v1.40.0 // indirect
 	go.opentelemetry.io/otel/trace v1.40.0 // indirect
+	go.uber.org/goleak v1.3.0 // indirect
 	golang.org/x/sync v0.25.0 // indirect
 	golang.org/x/sys v0.50.0 // indirect
 	golang.org/x/text v0.44.0 // indirect

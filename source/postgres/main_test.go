@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"go.uber.org/goleak"
 
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/source/postgres"
@@ -19,7 +19,7 @@ import (
 var server *postgrestest.Server
 
 func TestMain(m *testing.M) {
-	os.Exit(func() int {
+	leakcheck.Main(leakcheck.SuiteFunc(func() int {
 		var err error
 		if server, err = postgrestest.Run(context.Background()); err != nil {
 			fmt.Fprintln(os.Stderr, err)
@@ -30,12 +30,8 @@ func TestMain(m *testing.M) {
 			fmt.Fprintln(os.Stderr, err)
 			return 1
 		}
-		if err := goleak.Find(); err != nil && status == 0 {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
 		return status
-	}())
+	}))
 }
 
 func connect(t testing.TB, url string) *pgxpool.Pool {

@@ -13,18 +13,12 @@ import (
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
-	"go.uber.org/goleak"
 
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-func TestMain(m *testing.M) {
-	// The client of rueidis for a cluster looks at the topology up to a second after the end of a connection, its own end included, and
-	// closes the connections to a node that has left after five.
-	goleak.VerifyTestMain(m,
-		goleak.IgnoreAnyFunction("github.com/redis/rueidis.(*call).DelayDo.func1"),
-		goleak.IgnoreAnyFunction("github.com/redis/rueidis.(*clusterClient)._refresh.func2"))
-}
+func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 const (
 	scopeName = "github.com/go-nearcache/nearcache/telemetry"

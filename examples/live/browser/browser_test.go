@@ -28,13 +28,15 @@ import (
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
-	"go.uber.org/goleak"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 )
 
 func TestMain(m *testing.M) {
-	goleak.VerifyTestMain(m, goleak.Cleanup(func(exitCode int) {
+	leakcheck.Main(leakcheck.SuiteFunc(func() int {
+		code := m.Run()
 		_ = os.RemoveAll(programFolder)
-		os.Exit(exitCode)
+		return code
 	}))
 }
 

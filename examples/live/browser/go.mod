@@ -5,7 +5,13 @@ go 1.26.0
 require (
 	github.com/chromedp/cdproto v0.159.0
 	github.com/chromedp/chromedp v0.23.0
-	go.uber.org/goleak v1.3.0
 )
 
-require github.com/go-json-experiment/json v0.0.0-20260213210345-44df1a37e875 // indirect
+require go.uber.org/goleak v1.3.0 // indirect
+
+require (
+	github.com/go-json-experiment/json v0.0.0-20260213210345-44df1a37e875 // indirect
+	github.com/go-nearcache/nearcache v0.0.0-20261231081103-69970e5e3474
+)
+
+replace github.com/go-nearcache/nearcache => ../../..

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/prometheus/prometheus/model/rulefmt"
-	"go.uber.org/goleak"
 
 	"github.com/go-nearcache/nearcache/examples/observability/internal/promserver"
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
@@ -22,7 +22,7 @@ var rulesFile = flag.String("rules", "../alerts.yaml", "the alert rules to test"
 // slow is a RemoteTimeout with which a busy machine is no incident.
 const slow = 30 * time.Second
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 // TestIncidents has the two fastest incidents happen. When their alerts come depends on the machine, and is not judged here.
 func TestIncidents(t *testing.T) {

@@ -9,14 +9,14 @@ import (
 	"testing"
 
 	"github.com/redis/rueidis"
-	"go.uber.org/goleak"
 
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 // A side is one server, with a connection for commands and a link that tracks the prefix "p:".
 type side struct {

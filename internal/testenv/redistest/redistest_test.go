@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
-	"go.uber.org/goleak"
 
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 		select {}
 	}
 	testutil.Parallel(4)
-	goleak.VerifyTestMain(m)
+	leakcheck.Main(m)
 }
 
 var check, eventually = testutil.Check, testutil.Eventually

@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"github.com/prometheus/prometheus/model/labels"
-	"go.uber.org/goleak"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 // TestEvaluate has an alert wait for as long as its rule says, speak once, and end when its series does.
 func TestEvaluate(t *testing.T) {

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
-	"go.uber.org/goleak"
 
+	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 const ms = time.Millisecond
 
