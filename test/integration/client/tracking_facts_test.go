@@ -474,8 +474,8 @@ func TestFact08LinkIsOfClassNormal(t *testing.T) {
 		id, epoch := LinkOf(t, n.Server), n.Client.Stats().Link.Epoch
 		n.Proxy.Hold(LinkReplies)
 		n.Server.Do(t, "EVAL", `
-			local long = string.rep('x', 200)
-			for i = 1, 150000 do redis.call('SET', KEYS[1] .. long .. i, '') end
+			local long = string.rep('x', 20000)
+			for i = 1, 1500 do redis.call('SET', KEYS[1] .. long .. i, '') end
 			redis.call('SET', KEYS[1] .. 'k', 'new')`, "1", Prefix)
 		Eventually(t, "the server has closed the link", func() bool {
 			return !strings.Contains(Text(t, n.Server, "CLIENT", "LIST"), "id="+id+" ")
