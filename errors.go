@@ -111,7 +111,7 @@ func (e *PanicError) Error() string {
 func (e *PanicError) Unwrap() error {
 	err, _ := e.Value.(error)
 	if errors.Is(err, ErrNotFound) {
-		return notAnAbsence{error: err}
+		return notAnAbsence{err: err}
 	}
 	return err
 }

@@ -234,12 +234,14 @@ func (a *absence) mixesFailure(err error, keys int) bool {
 // notAnAbsence wraps a failure that must not count as "not found". It matches everything that its error matches, except
 // ErrNotFound and Config.NotFound.
 type notAnAbsence struct {
-	error
+	err error
 	own error // Config.NotFound, or nil
 }
 
+func (e notAnAbsence) Error() string { return e.err.Error() }
+
 func (e notAnAbsence) Is(target error) bool {
-	return target != ErrNotFound && !errors.Is(target, e.own) && errors.Is(e.error, target)
+	return target != ErrNotFound && !errors.Is(target, e.own) && errors.Is(e.err, target)
 }
 
-func (e notAnAbsence) As(target any) bool { return errors.As(e.error, target) }
+func (e notAnAbsence) As(target any) bool { return errors.As(e.err, target) }

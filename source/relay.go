@@ -74,9 +74,11 @@ type Relay struct {
 
 // A targetError is a failure to invalidate, as opposed to a failure of the database. Finding the outbox empty does not
 // clear it, because another relay may have locked the failing changes.
-type targetError struct{ error }
+type targetError struct{ err error }
 
-func (e targetError) Unwrap() error { return e.error }
+func (e targetError) Error() string { return e.err.Error() }
+
+func (e targetError) Unwrap() error { return e.err }
 
 // ofTarget wraps an error in a targetError. It returns nil for nil.
 func ofTarget(err error) error {

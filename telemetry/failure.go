@@ -45,7 +45,7 @@ func classifyRedis(err error) failure {
 
 // redisError matches the error replies of rueidis, and of any client whose errors have an IsNil method.
 type redisError interface {
-	error
+	Error() string
 	IsNil() bool
 }
 
