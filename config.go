@@ -121,7 +121,9 @@ type Config[V any] struct {
 	DetachedRefresh bool
 
 	// MaxConcurrentLoads limits how many calls of this cache's loaders run at once on this node. Further calls wait,
-	// without holding a lease, until their readers' contexts end. Reads go before refreshes. Default 0: no limit.
+	// without holding a lease, until their readers' contexts end. Default 0: no limit.
+	//
+	// Reads go before refreshes. Background loads leave a quarter of the slots to readers, rounded down.
 	//
 	// Nested loaders cannot deadlock if they read with the loader's context, because a waiting loader lends its slot to
 	// such reads. Their time in the queue counts against the outer LoadTimeout. An abandoned call (see LoadTimeout)

@@ -24,28 +24,32 @@ const (
 //  3. The load of B waits for the slot, while the loader of A waits for B.
 //
 // So nested loads may use the slots of loaders that are blocked in a read. Other loads may not.
+//
+// Background loads leave a quarter of the slots to readers, because only LoadTimeout ends a slow refresh. That share
+// counts only their own slots. If it counted the readers' slots too, a busy cache would never refresh.
 type Limiter struct {
 	Max int // 0 means no limit
 
-	mu             sync.Mutex
-	calls, blocked int
-	queues         [Background + 1]list.List // of *Ticket
+	mu      sync.Mutex
+	blocked int
+	held    [Background + 1]int       // the slots that each priority holds
+	queues  [Background + 1]list.List // of *Ticket
 }
 
 // A Ticket is a request for one of a Limiter's slots. It first waits in a queue, and then holds the slot.
 type Ticket struct {
 	Granted chan struct{} // closed when the ticket gets its slot
 
-	limiter *Limiter
-	queue   *list.List
-	place   *list.Element // nil unless the ticket is queued
-	holds   bool
+	limiter  *Limiter
+	priority Priority
+	place    *list.Element // nil unless the ticket is queued
+	holds    bool
 }
 
 // Request queues for a slot. The caller must Release the ticket.
 func (l *Limiter) Request(priority Priority) *Ticket {
-	t := &Ticket{Granted: make(chan struct{}), limiter: l, queue: &l.queues[priority]}
-	l.change(func() { t.place = t.queue.PushBack(t) })
+	t := &Ticket{Granted: make(chan struct{}), limiter: l, priority: priority}
+	l.change(func() { t.place = l.queues[priority].PushBack(t) })
 	return t
 }
 
@@ -56,9 +60,9 @@ func (t *Ticket) Release() {
 	}
 	t.limiter.change(func() {
 		if t.place != nil {
-			t.queue.Remove(t.place)
+			t.limiter.queues[t.priority].Remove(t.place)
 		} else if t.holds {
-			t.limiter.calls--
+			t.limiter.held[t.priority]--
 		}
 		t.place, t.holds = nil, false
 	})
@@ -88,14 +92,25 @@ func (l *Limiter) change(apply func()) {
 	defer l.mu.Unlock()
 	apply()
 	for priority := range l.queues {
-		limit := l.Max
-		if Priority(priority) == Nested {
-			limit += l.blocked
-		}
-		for queue := &l.queues[priority]; queue.Len() > 0 && l.calls < limit; l.calls++ {
+		queue := &l.queues[priority]
+		for queue.Len() > 0 && l.hasSlotFor(Priority(priority)) {
 			t := queue.Remove(queue.Front()).(*Ticket)
 			t.place, t.holds = nil, true
+			l.held[priority]++
 			close(t.Granted)
 		}
+	}
+}
+
+// hasSlotFor reports whether a load of that priority may start now. The caller holds the lock.
+func (l *Limiter) hasSlotFor(priority Priority) bool {
+	free := l.Max - l.held[Nested] - l.held[Foreground] - l.held[Background]
+	switch priority {
+	case Nested:
+		return free+l.blocked > 0
+	case Background:
+		return free > 0 && l.held[Background] < l.Max-l.Max/4
+	default:
+		return free > 0
 	}
 }

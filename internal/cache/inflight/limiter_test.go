@@ -48,3 +48,37 @@ func TestBlockedLoaderLendsItsSlotToNestedLoadsOnly(t *testing.T) {
 		t.Fatalf("granted: user %v, nested %v and %v; want only the first nested load", granted(user), granted(first), granted(second))
 	}
 }
+
+// takeAll requests slots until a ticket must wait.
+func takeAll(l *Limiter, priority Priority) (holders []*Ticket, waiting *Ticket) {
+	for waiting = l.Request(priority); granted(waiting); waiting = l.Request(priority) {
+		holders = append(holders, waiting)
+	}
+	return holders, waiting
+}
+
+func TestBackgroundLoadsLeaveAQuarterOfTheSlots(t *testing.T) {
+	for slots, want := range map[int]int{1: 1, 2: 2, 3: 3, 4: 3, 7: 6, 8: 6, 20: 15} {
+		l := Limiter{Max: slots}
+		refreshes, next := takeAll(&l, Background)
+		reads, waitingRead := takeAll(&l, Foreground)
+		if len(refreshes) != want || len(reads) != slots-want {
+			t.Errorf("of %d slots, refreshes got %d and reads %d; want %d refreshes", slots, len(refreshes), len(reads), want)
+		}
+		waitingRead.Release()
+		refreshes[0].Release()
+		if !granted(next) {
+			t.Errorf("with %d slots, the end of a refresh starts no other", slots)
+		}
+	}
+}
+
+func TestBackgroundLoadTakesTheLastSlotBesideReaders(t *testing.T) {
+	l := Limiter{Max: 8}
+	for range 7 {
+		l.Request(Foreground)
+	}
+	if refreshes, _ := takeAll(&l, Background); len(refreshes) != 1 {
+		t.Errorf("refreshes got %d slots, want 1", len(refreshes))
+	}
+}
