@@ -34,7 +34,7 @@ type Ahead struct {
 	Loads    bool           // the function in the field Refresh calls a loader
 	Batches  bool           // the cache has LoadMany
 	Detached bool           // see Config.DetachedRefresh
-	Refused  *atomic.Uint64 // counts the refreshes that maxPending prevents
+	Refused  *atomic.Uint64 // counts the refreshes that maxPending or maxReaders prevents
 
 	// Refresh reloads keys, and returns for each how long to pause before the next try: see
 	// readthrough.Pipeline.Refresh.
@@ -114,9 +114,15 @@ func (a *Ahead) usesLoadMany(load readthrough.Loader) bool { return a.Batches &&
 func (a *Ahead) add(
 	ctx context.Context, s scheduled, items []readthrough.DueItem, how grouping, run func(context.Context, []scheduled),
 ) {
+	if s.request.HasValues() {
+		how.reader = s.request
+	}
 	for _, s.item = range items {
 		s.item.Key = strings.Clone(s.item.Key)
-		a.batcher.add(ctx, a.Spawn, s, how, run)
+		if !a.batcher.add(ctx, a.Spawn, s, how, run) {
+			a.Refused.Add(1)
+			a.end([]readthrough.DueItem{s.item}, []time.Duration{0}) // the next hit tries again
+		}
 	}
 }
 

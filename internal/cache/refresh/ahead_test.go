@@ -84,6 +84,79 @@ func TestRefreshesWithoutLoadManyAreBounded(t *testing.T) {
 	})
 }
 
+// read reports the keys from first on as due, for one read with a context value.
+func (r *recordedAhead) read(first, keys int) {
+	type requestID struct{}
+	var items []readthrough.DueItem
+	for i := first; i < first+keys; i++ {
+		item := readthrough.DueItem{Key: strconv.Itoa(i), Hash: localcache.Key{}.Derive(uint64(i)), Since: r.since}
+		if r.Claim(item) {
+			items = append(items, item)
+		}
+	}
+	r.Schedule(r.contexts.Borrow(context.WithValue(context.Background(), requestID{}, first)), items, nil)
+}
+
+// want waits for all refreshes, and checks how many items were refreshed and refused.
+func (r *recordedAhead) want(t *testing.T, refreshed, refused int) {
+	t.Helper()
+	items := 0
+	for _, size := range r.due(0, time.Hour) {
+		items += size
+	}
+	if items != refreshed || int(r.Refused.Load()) != refused {
+		t.Errorf("%d items were refreshed and %d refused, want %d and %d", items, r.Refused.Load(), refreshed, refused)
+	}
+}
+
+func TestReadsBeyondMaxReadersAreRefreshedByALaterRead(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		r := newRecordedAhead(false)
+		for i := range maxReaders + 5 {
+			r.read(2*i, 2)
+		}
+		r.want(t, 2*maxReaders, 10)
+		r.read(2*maxReaders, 10)
+		r.want(t, 2*maxReaders+10, 10)
+	})
+}
+
+func TestMaxReadersCountsOnlyReadsThatBeginABatchWithValues(t *testing.T) {
+	const keys = 2 * maxReaders
+	virtualtime.Test(t, func(t *testing.T) {
+		getMany := newRecordedAhead(false)
+		getMany.read(0, keys)
+		getMany.want(t, keys, 0)
+
+		noValues := newRecordedAhead(false)
+		noValues.due(keys, 0)
+		noValues.want(t, keys, 0)
+
+		loadMany := newRecordedAhead(true)
+		for i := range keys {
+			loadMany.read(i, 1)
+		}
+		loadMany.want(t, keys, 0)
+	})
+}
+
+func TestClosedCacheDropsItsWaitingRefreshes(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		r := newRecordedAhead(false)
+		spawn, closesAt := r.Spawn, time.Now().Add(time.Millisecond)
+		r.Spawn = func(ctx context.Context, do func(context.Context)) bool {
+			return time.Now().Before(closesAt) && spawn(ctx, do)
+		}
+		r.read(0, 100)
+		r.want(t, background.MaxParallel, 0)
+		r.batcher.mu.Lock()
+		defer r.batcher.mu.Unlock()
+		if batches, reads := r.batcher.queue.Len(), len(r.batcher.readers); batches+reads > 0 {
+			t.Errorf("the cache keeps %d batches of %d reads", batches, reads)
+		}
+	})
+}
+
 func TestRefreshesBeyondTheLimitAreCounted(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		r := newRecordedAhead(true)

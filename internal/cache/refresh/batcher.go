@@ -1,6 +1,7 @@
 package refresh
 
 import (
+	"container/list"
 	"context"
 	"sync"
 	"time"
@@ -11,51 +12,119 @@ import (
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 )
 
+// maxReaders bounds the reads that have begun an unfinished batch. A batch keeps its read's context values alive, and
+// those may reference a whole request.
+const maxReaders = 2048
+
 // Spawn runs do on a goroutine that ends with the cache. It reports false if the cache is closed.
 type Spawn = func(ctx context.Context, do func(context.Context)) bool
 
 // A batcher groups items that become due together, and runs a bounded number of batches at a time.
+// The other batches wait in a queue, without a goroutine.
 type batcher[T any] struct {
-	mu    sync.Mutex
-	open  map[reqctx.Group]*[]T // the batches that still accept items
-	slots chan struct{}         // holds one element for each running batch
+	mu      sync.Mutex
+	open    map[reqctx.Group]*batch[T] // the batches that still accept items
+	queue   list.List                  // of *batch[T]
+	running int
+	readers map[*reqctx.Request]int // how many unfinished batches each read has begun
+}
+
+// A batch has the context, the grouping and the run function of its first item.
+type batch[T any] struct {
+	grouping
+	ctx   context.Context
+	run   func(context.Context, []T)
+	items []T
 }
 
 // A grouping says which batch an item joins.
 type grouping struct {
-	alone bool // the item gets a batch of its own
-	group reqctx.Group
-	delay time.Duration // how long a new batch waits for more items
+	alone  bool // the item gets a batch of its own
+	group  reqctx.Group
+	delay  time.Duration   // how long a new batch waits for more items
+	reader *reqctx.Request // the read whose context values a new batch keeps alive, or nil
 }
 
-// add puts an item into the open batch of its group, or starts a batch, which accepts items until it gets a slot.
-// A batch has the context and the run function of its first item. add reports false if the cache is closed.
+// add puts an item into the open batch of its group, or begins a batch, which accepts items until it runs.
+// It reports false if a new batch would exceed maxReaders. A closed cache drops its batches.
 func (b *batcher[T]) add(ctx context.Context, spawn Spawn, item T, how grouping, run func(context.Context, []T)) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if open := b.open[how.group]; !how.alone && open != nil && len(*open) < readthrough.MaxBatch {
-		*open = append(*open, item)
+	if open := b.open[how.group]; !how.alone && open != nil && len(open.items) < readthrough.MaxBatch {
+		open.items = append(open.items, item)
 		return true
 	}
-	if b.slots == nil {
-		b.slots = make(chan struct{}, background.MaxParallel)
+	if !b.retain(how.reader) {
+		return false
 	}
-	batch := &[]T{item}
-	started := spawn(ctx, func(ctx context.Context) {
-		if how.delay > 0 && background.Pause(ctx, how.delay) != nil {
-			return
-		}
-		select {
-		case b.slots <- struct{}{}:
-			defer func() { <-b.slots }()
-			run(ctx, b.seal(how.group, batch))
-		case <-ctx.Done():
-		}
-	})
-	if started && !how.alone {
-		lists.Put(&b.open, how.group, batch)
+	begun := &batch[T]{grouping: how, ctx: ctx, run: run, items: []T{item}}
+	if !how.alone {
+		lists.Put(&b.open, how.group, begun)
 	}
-	return started
+	lingers := how.delay > 0 && spawn(ctx, func(ctx context.Context) { b.linger(ctx, spawn, begun) })
+	if !lingers {
+		b.queue.PushBack(begun)
+		b.startQueued(spawn)
+	}
+	return true
+}
+
+// linger queues a batch after its delay.
+func (b *batcher[T]) linger(ctx context.Context, spawn Spawn, begun *batch[T]) {
+	_ = background.Pause(ctx, begun.delay) // if the cache has closed, startQueued drops the batch
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.queue.PushBack(begun)
+	b.startQueued(spawn)
+}
+
+// startQueued starts the oldest batches, as far as the limit allows. The caller holds the lock.
+func (b *batcher[T]) startQueued(spawn Spawn) {
+	for b.queue.Len() > 0 && b.running < background.MaxParallel {
+		next := b.queue.Remove(b.queue.Front()).(*batch[T])
+		if b.open[next.group] == next {
+			delete(b.open, next.group)
+		}
+		started := spawn(next.ctx, func(ctx context.Context) {
+			defer b.finish(spawn, next)
+			next.run(ctx, next.items)
+		})
+		if started {
+			b.running++
+		} else {
+			b.release(next.reader)
+		}
+	}
+}
+
+func (b *batcher[T]) finish(spawn Spawn, done *batch[T]) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.release(done.reader)
+	b.running--
+	b.startQueued(spawn)
+}
+
+// retain counts a new batch of a read, and reports whether maxReaders allows it. The caller holds the lock.
+func (b *batcher[T]) retain(reader *reqctx.Request) bool {
+	if reader == nil {
+		return true
+	}
+	batches := b.readers[reader]
+	if batches == 0 && len(b.readers) >= maxReaders {
+		return false
+	}
+	lists.Put(&b.readers, reader, batches+1)
+	return true
+}
+
+// release undoes retain. The caller holds the lock.
+func (b *batcher[T]) release(reader *reqctx.Request) {
+	if b.readers[reader] > 1 {
+		b.readers[reader]--
+	} else {
+		delete(b.readers, reader)
+	}
 }
 
 // rival returns an item of another group's open batch, if the given group has no open batch. The caller can then log
@@ -64,18 +133,9 @@ func (b *batcher[T]) rival(group reqctx.Group) (item T, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.open[group] == nil {
-		for _, batch := range b.open {
-			return (*batch)[0], true
+		for _, other := range b.open {
+			return other.items[0], true
 		}
 	}
 	return item, false
-}
-
-func (b *batcher[T]) seal(group reqctx.Group, batch *[]T) []T {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.open[group] == batch {
-		delete(b.open, group)
-	}
-	return *batch
 }
