@@ -81,6 +81,9 @@ func VersionOf[V any]() string { return valuecodec.VersionOf(reflect.TypeFor[V](
 //
 // HeapBytes returns the bytes that the value references, without its own fields. They count towards Options.MaxBytes.
 // Other values are measured when L1 stores them, and must not be modified meanwhile.
+//
+// The contents of a struct with a mutex or a sync.Once cannot be measured, so L1 charges such a value at least its
+// encoded length. It still needs HeapBytes with compression, without Redis, in a derived cache and in a mirror.
 type Sized = heapsize.Sized
 
 func codecOf(c erasedConfig, keys keycodec.Space, options Options) *valuecodec.Codec {

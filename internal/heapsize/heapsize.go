@@ -29,18 +29,25 @@ func New(t reflect.Type) Sizer { return Sizer{planOf(t)} }
 // Memory behind a struct with a lock does not count, because other goroutines may change it. Memory behind functions
 // and channels is not visible, and does not count either.
 func (s Sizer) Of(value erased.Value) int64 {
+	size, _ := s.Measure(value)
+	return size
+}
+
+// Measure is Of, and also reports whether a lock hides a part of this value.
+func (s Sizer) Measure(value erased.Value) (size int64, partial bool) {
 	switch v := value.Pointer().(type) { // the most common types skip reflection
 	case *string:
-		return allocated(len(*v), false)
+		return allocated(len(*v), false), false
 	case *[]byte:
-		return allocated(cap(*v), false)
+		return allocated(cap(*v), false), false
 	}
 	if s.plan.leaf {
-		return 0
+		return 0, false
 	}
 	w := walks.Get().(*walk)
 	defer w.done()
-	return w.measure(s.plan, value.Reflect())
+	size = w.measure(s.plan, value.Reflect())
+	return size, w.partial
 }
 
 // Variable returns the bytes that the allocator uses for a variable of the type, without what it references.
@@ -52,6 +59,7 @@ type plan struct {
 	pointers bool // the type has pointers, which changes how the allocator rounds it
 	leaf     bool // the values reference nothing that counts
 	sized    bool // the type or its pointer implements Sized
+	hidden   bool // the struct has contents behind a lock, which a walk must not read
 
 	key, elem *plan
 	fields    []field // only the fields that reference memory
@@ -110,7 +118,12 @@ func build(t reflect.Type, made map[reflect.Type]*plan) *plan {
 				p.fields = append(p.fields, field{i, f})
 			}
 		}
-		p.pointers, p.leaf = pointers, len(p.fields) == 0 || Guarded(t)
+		if Guarded(t) {
+			p.hidden = hasContents(t, p.fields)
+			p.fields = nil
+		}
+		p.pointers = pointers
+		p.leaf = len(p.fields) == 0 && !p.hidden
 	default:
 		p.pointers, p.leaf = false, true
 	}

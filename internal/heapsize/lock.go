@@ -2,6 +2,7 @@ package heapsize
 
 import (
 	"reflect"
+	"strings"
 	"sync"
 )
 
@@ -18,6 +19,26 @@ func Guarded(t reflect.Type) bool {
 		}
 	}
 	return hasLock(t, make(typePath))
+}
+
+// hasContents reports whether a Guarded struct can reference data. fields are those that reference memory.
+func hasContents(t reflect.Type, fields []field) bool {
+	isAtomicPointer := t.PkgPath() == "sync/atomic" && strings.HasPrefix(t.Name(), "Pointer[")
+	return isAtomicPointer || len(fields) > 0 && !isMessageState(t, fields)
+}
+
+// isMessageState recognizes the internal state of a protobuf message, which holds none of the message's data.
+// It has one pointer, to the description of the type, and an empty array of locks that makes go vet report copies.
+func isMessageState(t reflect.Type, fields []field) bool {
+	if len(fields) != 1 || t.Field(fields[0].index).Type.Kind() != reflect.Pointer {
+		return false
+	}
+	for f := range t.Fields() {
+		if f.Type.ConvertibleTo(reflect.TypeFor[[0]sync.Mutex]()) {
+			return true
+		}
+	}
+	return false
 }
 
 // A typePath holds the types that enclose the current one, so that the search ends in a recursive type.

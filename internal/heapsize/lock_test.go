@@ -1,9 +1,12 @@
 package heapsize
 
 import (
+	"reflect"
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
 type (
@@ -113,4 +116,43 @@ func TestDataBesideLockedDataIsWalked(t *testing.T) {
 		selfLink
 		Data probe
 	}](t, true)
+}
+
+type sizedWithLock struct {
+	lockAndName
+	probe
+}
+
+func TestMeasureReportsHiddenContents(t *testing.T) {
+	type uncopyable struct {
+		_    [0]sync.Mutex
+		Text string
+	}
+	type lockedNumber struct {
+		Mu sync.RWMutex
+		N  int
+	}
+	for name, test := range map[string]struct {
+		value   any
+		partial bool
+	}{
+		"a mutex":                   {&lockAndName{}, true},
+		"a Once":                    {&beside[sync.Once]{}, true},
+		"an element":                {make([]lockedMap, 1), true},
+		"a map's value":             {map[string]*embedsLock{"k": {}}, true},
+		"an optional part":          {beside[*lockedMap]{Field: &lockedMap{}}, true},
+		"a sync.Map":                {&struct{ M sync.Map }{}, true},
+		"an atomic pointer":         {&struct{ P atomic.Pointer[string] }{}, true},
+		"data that forbids copies":  {&uncopyable{}, true},
+		"an absent optional part":   {beside[*lockedMap]{}, false},
+		"no elements":               {[]lockedMap{}, false},
+		"a lock that hides nothing": {&beside[lockedNumber]{}, false},
+		"an atomic counter":         {&beside[counted]{}, false},
+		"a protobuf message":        {&beside[messageState]{}, false},
+		"Sized":                     {&sizedWithLock{}, false},
+	} {
+		if _, partial := New(reflect.TypeFor[any]()).Measure(erased.Of(&test.value)); partial != test.partial {
+			t.Errorf("%s: partial is %v, want %v", name, partial, test.partial)
+		}
+	}
 }

@@ -39,6 +39,7 @@ func (w *walk) measureOwn(p *plan, v reflect.Value) (size int64) {
 	case reflect.Map:
 		return w.ofMap(p, v)
 	case reflect.Struct:
+		w.partial = w.partial || p.hidden
 		for _, f := range p.fields {
 			size += w.measure(f.plan, v.Field(f.index))
 		}

@@ -8,6 +8,8 @@ type walk struct {
 	table []uintptr // a hash set of addresses, with open addressing; 0 is a free slot
 	count int
 
+	partial bool // a lock has hidden a part of the value
+
 	ledger  *Ledger // nil unless large parts may be shared with other values
 	account account
 }
@@ -47,6 +49,7 @@ func hash(address uintptr) uint64 { return uint64(address) * 0x9e3779b97f4a7c15 
 
 func (w *walk) done() {
 	w.ledger, w.account = nil, account{}
+	w.partial = false
 	if len(w.table) > mostTable {
 		return
 	}

@@ -102,8 +102,11 @@ func (c *Codec) TooLarge(data []byte) bool {
 	if c.MaxBytes == 0 {
 		return false
 	}
-	return len(c.own(data)) > c.MaxBytes
+	return c.Length(data) > c.MaxBytes
 }
+
+// Length returns the length of the cache's version of the item in data.
+func (c *Codec) Length(data []byte) int { return len(c.own(data)) }
 
 // own returns the bytes of the cache's version of the item in data, or nil.
 func (c *Codec) own(data []byte) []byte {
