@@ -72,7 +72,7 @@ func (p *Pending) sendPending(ctx context.Context, fromReplica bool, keys ...str
 	}
 	byName := make(map[string]error, len(due))
 	for i, d := range due {
-		byName[d.name] = failures[i]
+		byName[d.name] = cmp.Or(byName[d.name], failures[i]) // a key may be due twice
 	}
 	return lists.Map(keys, func(key string) error { return byName[key] })
 }

@@ -166,13 +166,11 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 			}
 		}
 		if allDown := len(down) > 0 && !r.Servers.Slotted(); allDown || ctx.Err() != nil {
+			prefixes = nil
 			break
 		}
 	}
-	if len(down) > 0 {
-		return progress, nil, failure
-	}
-	for prefix, version := range prefixes {
+	for prefix, version := range prefixes { // a shard that is down must not delay the prefix on the others
 		switch err := r.Scanner.EmptyPrefix(ctx, prefix, version); {
 		case err == nil:
 			_ = r.Swept(ctx) // a failed announcement is queued
@@ -184,6 +182,9 @@ func (u *Undelivered) deletePending(ctx context.Context) (progress bool, blocked
 		default:
 			return progress, nil, err
 		}
+	}
+	if len(down) > 0 {
+		return progress, nil, failure
 	}
 	return progress, blocked, failure
 }

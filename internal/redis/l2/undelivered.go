@@ -241,6 +241,7 @@ func (u *Undelivered) DeliverLater() {
 // add queues one key, and reports whether the node will deliver it. The caller holds the lock.
 func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 	hidesSlot := pending.find != nil && u.store.Servers.Slotted() // a tagged item, whose slot is not known yet
+	mergeable := !hidesSlot && !pending.forgets
 	if p := u.keys[key]; p != nil {
 		p.version++
 		p.tombstones = p.tombstones.atLeast(pending.tombstones)
@@ -249,11 +250,11 @@ func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 		if !pending.translated { // this node has written the key too, so it must announce the key after all
 			p.translated, p.find = false, pending.find
 		}
-	} else if p := u.covering(key); p != nil && !hidesSlot && !pending.forgets {
+	} else if p := u.covering(key); p != nil && mergeable && u.mergesWithPrefix(key) {
 		p.version = u.nextVersion()
 		lists.Put(&p.queued, tracking.Slot(key), p.version)
 		delete(p.done, key)
-	} else if len(u.keys) < u.limit.keys && u.bytes+len(key) <= u.limit.bytes {
+	} else if u.fits(key) {
 		u.keys[key] = &pending
 		u.bytes += len(key)
 		u.Waiting.Add(1)
@@ -262,6 +263,15 @@ func (u *Undelivered) add(key string, pending pendingKey) (queued bool) {
 	}
 	return true
 }
+
+// fits reports whether the queue has room for a key. The caller holds the lock.
+func (u *Undelivered) fits(key string) bool {
+	return len(u.keys) < u.limit.keys && u.bytes+len(key) <= u.limit.bytes
+}
+
+// mergesWithPrefix reports whether a pending prefix may stand in for a key. A deletion keeps its own entry unless the
+// queue is full, because a failover repeats only the deletions of keys. The caller holds the lock.
+func (u *Undelivered) mergesWithPrefix(key string) bool { return u.announces() || !u.fits(key) }
 
 // overflow handles a key that does not fit, and reports whether it is expected to be delivered. The caller holds the
 // lock.
@@ -290,7 +300,8 @@ func (u *Undelivered) nextVersion() int {
 	return u.lastVersion
 }
 
-// addPrefix queues a prefix in place of the keys under it, except those of Forget. The caller holds the lock.
+// addPrefix queues a prefix. It replaces the keys under it if mergesWithPrefix says so, except those of Forget. The
+// caller holds the lock.
 func (u *Undelivered) addPrefix(prefix string) {
 	version := u.nextVersion()
 	if p := u.prefixes[prefix]; p != nil {
@@ -300,10 +311,14 @@ func (u *Undelivered) addPrefix(prefix string) {
 	}
 	u.prefixes[prefix] = &pendingPrefix{progress: progress{restarted: version}, version: version, done: make(map[string]bool)}
 	u.Waiting.Add(1)
+	var merged []string // collected first, because the queue is no longer full after a removal
 	for key, p := range u.keys {
-		if strings.HasPrefix(key, prefix) && !p.forgets {
-			u.remove(key)
+		if strings.HasPrefix(key, prefix) && u.mergesWithPrefix(key) && !p.forgets {
+			merged = append(merged, key)
 		}
+	}
+	for _, key := range merged {
+		u.remove(key)
 	}
 }
 
@@ -325,7 +340,7 @@ func (u *Undelivered) remove(key string) {
 	u.Waiting.Add(-1)
 }
 
-// due returns the pending deletions of keys. A key of Forget may also have the deletion of a prefix.
+// due returns the pending deletions of keys. A key may also have the deletion of a prefix.
 // It copies their names, because a drop-in client's caller may reuse that memory.
 func (u *Undelivered) due(keys ...string) (due []deletion) {
 	u.mu.Lock()
@@ -338,9 +353,6 @@ func (u *Undelivered) due(keys ...string) (due []deletion) {
 		seen[key] = true
 		if p := u.keys[key]; p != nil {
 			due = append(due, p.snapshot(strings.Clone(key)))
-			if !p.forgets {
-				continue
-			}
 		}
 		if p := u.covering(key); p != nil && !p.done[key] {
 			due = append(due, deletion{name: strings.Clone(key), version: p.version, ofPrefix: true})

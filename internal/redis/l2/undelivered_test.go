@@ -2,7 +2,10 @@ package l2
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/redis/rueidis"
 
@@ -87,5 +90,45 @@ func TestOnlyAShortQueueWakesItsLoop(t *testing.T) {
 	}
 	if passes != longQueue-1 {
 		t.Errorf("%d keys have started a pass, want %d", passes, longQueue-1)
+	}
+}
+
+func TestDeletionMergesWithItsPrefixOnlyInAFullQueue(t *testing.T) {
+	u := &New(Config{}).Undelivered
+	u.limit.keys = 3
+	add := func(key string, gone time.Duration) {
+		t.Helper()
+		if !u.add(key, deletionWith(gone)) {
+			t.Errorf("%s is lost", key)
+		}
+	}
+	wantKeys := func(want ...string) {
+		t.Helper()
+		if got := slices.Sorted(maps.Keys(u.keys)); !slices.Equal(got, want) {
+			t.Errorf("the queue has %q, want %q", got, want)
+		}
+	}
+	add("p:a:before", 0)
+	u.BeginPrefix("p:a:")
+	add("p:a:after", 0)
+	add("p:a:forgotten", time.Hour)
+	add("p:a:beyond", 0)
+	wantKeys("p:a:after", "p:a:before", "p:a:forgotten")
+
+	u.BeginPrefix("p:")
+	add("other", 0)
+	wantKeys("other", "p:a:forgotten")
+}
+
+// A write first delivers what is due for its key. The scan of the prefix must then spare the new value.
+func TestKeyIsDueForItselfAndForItsPrefix(t *testing.T) {
+	u := &New(Config{}).Undelivered
+	u.add("p:a", deletionWith(0))
+	u.BeginPrefix("p:")
+	for _, d := range u.due("p:a") {
+		u.complete(d, false)
+	}
+	if due := u.due("p:a"); len(due) > 0 || !u.isDone("p:a") {
+		t.Errorf("the key is to be deleted again: %+v", due)
 	}
 }

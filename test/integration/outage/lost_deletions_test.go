@@ -154,6 +154,36 @@ func TestAFailoverLosesNoInvalidation(t *testing.T) {
 	}
 }
 
+func TestAFailoverLosesNoDeletionThatWasPendingWithItsPrefix(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := newFailoverFleet(t, "before", "after")
+		written, read := NewCache(t, f.writer, f.config()), NewCache(t, f.reader, f.config())
+		Want(t, read, "before", "old")
+		Want(t, read, "after", "old")
+		replica := f.replica()
+
+		f.server.Kill()
+		AwaitDown(t, f.writer)
+		f.commit("new", "before", "after")
+		for _, err := range []error{
+			written.Delete(t.Context(), "before"),
+			f.writer.InvalidatePrefix(t.Context(), Prefix),
+			written.Delete(t.Context(), "after"),
+		} {
+			if !errors.Is(err, nearcache.ErrPending) {
+				t.Fatalf("a deletion returned %v", err)
+			}
+		}
+		f.server.Refuse(memory.None)
+		Eventually(t, "the queue is empty", func() bool { return f.writer.Health().Undelivered.Since.IsZero() })
+		f.promote(t, replica)
+
+		Want(t, read, "before", "new")
+		Want(t, read, "after", "new")
+		f.wantRepeated(t, 2)
+	})
+}
+
 func TestAFailoverLosesNoInvalidationOfTags(t *testing.T) {
 	t.Parallel()
 	type tagged = *nearcache.Tagged[string]
