@@ -96,6 +96,7 @@ func codecOf(c erasedConfig, keys keycodec.Space, options Options) *valuecodec.C
 		Marshal:    safeConvert("Encode", c.Codec.Encode),
 		Unmarshal:  c.decoder(),
 		JSON:       c.unwrapJSON,
+		Default:    c.isJSON,
 		Borrows:    c.unwrapJSON == nil && c.valueType.Kind() != reflect.String,
 		Unused:     !options.encodes(),
 		CompareAll: options.Testing.CompareValues,

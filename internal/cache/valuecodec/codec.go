@@ -33,7 +33,8 @@ type Codec struct {
 	MaxBytes  int // 0 means the limit of Redis
 	Logger    *slog.Logger
 
-	JSON       Unwrap // nil unless the codec is the default one, which may be compressed
+	JSON       Unwrap // nil unless the codec is nearcache.JSON, which may be compressed
+	Default    bool   // Config.Codec is unset
 	Borrows    bool   // a value may share memory with its encoded bytes
 	Unused     bool   // there is no Redis, so values are encoded only to check MaxBytes
 	CompareAll bool   // compare every value with its round trip, not a sample

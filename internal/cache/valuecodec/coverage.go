@@ -193,18 +193,21 @@ func anyWritten(v reflect.Value, match func(reflect.Value) bool) bool {
 	return false
 }
 
-// KeepsAll reports whether the encoding data is known to contain the whole value. A codec other than JSON is trusted
-// only for a string, a number or bytes.
+// KeepsAll reports whether the encoding data is known to contain the whole value. An explicit Config.Codec is
+// trusted only for a string, a number or bytes. Its users rely on Update to load the columns that the database
+// generates.
 func (c *Codec) KeepsAll(data []byte) bool {
 	t := c.Type
-	if c.fidelity.lost.Load() != nil {
+	isScalar := t.Kind() <= reflect.Float64 || t.Kind() == reflect.String || t == reflect.TypeFor[[]byte]()
+	trusted := c.Default || isScalar
+	if !trusted || c.fidelity.lost.Load() != nil {
 		return false
 	}
 	if c.isJSON() {
 		text, err := c.JSON(c.own(data))
 		return err == nil && coverageOf(t) == coverage{} && !stdjson.MayHaveReplacedBytes(text)
 	}
-	return t.Kind() <= reflect.Float64 || t.Kind() == reflect.String || t == reflect.TypeFor[[]byte]()
+	return true
 }
 
 // Damage names a part of a value that the codec is known to have lost, or returns "". decoded is the result of decoding

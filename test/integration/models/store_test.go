@@ -98,6 +98,27 @@ func TestUpdateWithinSourceLagUsesACompleteValueOrRefuses(t *testing.T) {
 	})
 }
 
+func TestUpdateWithinSourceLagSeesGeneratedColumnsWithExplicitJSON(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		type account struct{ Logins, Revision int }
+		source := &table[account]{lag: time.Second}
+		config := source.config()
+		config.Codec = nearcache.JSON[account]()
+		config.Store = func(ctx context.Context, key string, a account) error {
+			a.Revision++ // as a trigger would
+			return source.config().Store(ctx, key, a)
+		}
+		accounts := newCache(t, config)
+		logIn := func(a account, _ bool) (account, error) { return account{a.Logins + 1, a.Revision}, nil }
+		for range 4 {
+			Check(t, errorOf(accounts.Update(t.Context(), "1", logIn)))
+		}
+		if source.row != (account{Logins: 4, Revision: 4}) {
+			t.Errorf("after four updates, the row is %+v", source.row)
+		}
+	})
+}
+
 func TestUpdateNoticesAWriteOfAHiddenField(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		source := &table[user]{row: newUser()}
