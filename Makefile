@@ -11,7 +11,7 @@ demo:
 	@GOFLAGS="$$(scripts/goflags)" go run -C examples -gcflags=github.com/go-nearcache/nearcache/...= ./quickstart
 
 ## test the root module and goredis, without the slow packages
-## RACE=1 adds the race detector; TESTFLAGS go to go test
+## RACE=1 adds the race detector; COVER=1 prints the library's coverage; TESTFLAGS go to go test
 test:
 	@scripts/test $(TESTFLAGS)
 

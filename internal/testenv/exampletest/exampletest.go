@@ -129,6 +129,9 @@ func runSelf(env []string, args ...string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if folder := testFlag("gocoverdir"); folder != "" { // this process then reports the child's coverage too
+		args = append(args, "-test.gocoverdir="+folder)
+	}
 	command := exec.Command(program, args...)
 	quickExit := "GORACE=atexit_sleep_ms=0 " + os.Getenv("GORACE")
 	command.Env = slices.Concat(os.Environ(), env, []string{childVariable + "=1", quickExit})
