@@ -2,6 +2,7 @@ package session_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -245,5 +246,41 @@ func TestUploadsAreRemoved(t *testing.T) {
 	if file, err := upload.Open(); err == nil {
 		Check(t, file.Close())
 		t.Error("the temporary file outlasts the request")
+	}
+}
+
+// A pushingWriter has the optional methods of an HTTP/2 response.
+type pushingWriter struct {
+	http.ResponseWriter
+	pushed string
+	closed chan bool
+}
+
+func (w *pushingWriter) CloseNotify() <-chan bool { return w.closed }
+
+func (w *pushingWriter) Push(target string, _ *http.PushOptions) error {
+	w.pushed = target
+	return nil
+}
+
+func TestPushAndCloseNotifyReachTheServersWriter(t *testing.T) {
+	t.Parallel()
+	guard, _ := guardAndWrite(t)
+	var pushErr error
+	var closed <-chan bool
+	handler := guard.Middleware(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		pushErr = w.(http.Pusher).Push("/app.js", nil)
+		closed = w.(interface{ CloseNotify() <-chan bool }).CloseNotify()
+	}))
+	request := httptest.NewRequest(http.MethodGet, "/", nil)
+
+	writer := &pushingWriter{ResponseWriter: httptest.NewRecorder(), closed: make(chan bool)}
+	handler.ServeHTTP(writer, request)
+	if pushErr != nil || writer.pushed != "/app.js" || closed != writer.closed {
+		t.Errorf("Push returned %v and pushed %q; CloseNotify returned %v", pushErr, writer.pushed, closed)
+	}
+	handler.ServeHTTP(httptest.NewRecorder(), request)
+	if !errors.Is(pushErr, http.ErrNotSupported) || closed != nil {
+		t.Errorf("on a plain writer, Push returned %v, and CloseNotify %v", pushErr, closed)
 	}
 }
