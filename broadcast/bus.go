@@ -24,6 +24,7 @@ type Bus struct {
 	options      Options
 	capabilities Capabilities
 	fencer       Fencer // nil if the transport is not a Fencer
+	hasLogger    bool   // the user has set Options.Logger
 	epoch        uint64
 	counters     counters
 	outbox       outbox
@@ -71,6 +72,7 @@ func newEpoch() uint64 {
 func New(options Options) (*Bus, error) {
 	// Check before validate wraps the transport, because the wrapper always has a Fence method.
 	_, fences := options.Transport.(Fencer)
+	hasLogger := options.Logger != nil
 	options, err := options.validate()
 	if err != nil {
 		return nil, err
@@ -78,6 +80,7 @@ func New(options Options) (*Bus, error) {
 	b := &Bus{
 		options:       options,
 		capabilities:  options.Transport.Capabilities(),
+		hasLogger:     hasLogger,
 		epoch:         newEpoch(),
 		outbox:        outbox{maxMessages: int64(options.OutboxMessages), maxBytes: int64(options.OutboxBytes)},
 		subscriptions: make(map[*Subscription]struct{}),

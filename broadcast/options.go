@@ -53,7 +53,8 @@ type Options struct {
 	// of the nearcache client that uses the bus, or else OpenTelemetry's global providers.
 	Telemetry *telemetry.Telemetry
 
-	// Logger reports gaps, unreadable frames and handlers' errors and panics. Default: no logging.
+	// Logger reports gaps, unreadable frames and handlers' errors and panics. Default: only the failures of handlers
+	// and reloaders go to slog.Default(), once for each topic and cause. slog.DiscardHandler silences them.
 	Logger *slog.Logger
 }
 
@@ -88,7 +89,7 @@ func (o Options) validate() (Options, error) {
 	if limit := o.Transport.Capabilities().MaxFrame; limit > 0 {
 		o.MaxFrameBytes = min(o.MaxFrameBytes, limit)
 	}
-	o.Logger = usercode.Logger(cmp.Or(o.Logger, slog.New(slog.DiscardHandler)))
+	o.Logger = usercode.Logger(cmp.Or(o.Logger, usercode.DefaultLogger()))
 	o.Transport = guarded(o.Transport)
 	return o, nil
 }

@@ -3,6 +3,7 @@ package broadcast
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -21,7 +22,7 @@ import (
 // method of the bus except Close. After a panic or runtime.Goexit, the bus counts and logs it, and delivery continues.
 type Handler struct {
 	// Message is called for each message. Required. The context carries the processing span, and ends when the
-	// subscription closes. An error is counted and recorded in the span, but causes no redelivery.
+	// subscription closes. An error is counted, logged and recorded in the span, but causes no redelivery.
 	Message func(ctx context.Context, message Message) error
 	// Gap is called when messages may have been missed. If it is nil, gaps are only counted and logged.
 	Gap func(ctx context.Context, gap Gap)
@@ -175,11 +176,31 @@ func (s *Subscription) handleMessage(m Message) {
 // failed counts and logs the error or the panic of a handler.
 func (s *Subscription) failed(ctx context.Context, message string, err error, attributes ...slog.Attr) {
 	s.bus.counters.handlerErrors.Add(1)
-	if more, ok := s.failures.allow(); ok {
-		err = stdjson.RedactMismatches(err) // a JSON error may quote the payload, which must not be logged
-		attributes = append(attributes, slog.String("topic", s.Topic()), slog.Any("error", err), slog.Int("more", more))
-		s.bus.options.Logger.LogAttrs(ctx, slog.LevelError, message, attributes...)
+	// The default logger drops repeats itself. The limit would hide a new cause that closely follows another.
+	if more, ok := s.failures.allow(); ok || !s.bus.hasLogger {
+		ctx, failure := s.bus.describeFailure(ctx, s.Topic(), err)
+		attributes = append(attributes, failure...)
+		s.bus.options.Logger.LogAttrs(ctx, slog.LevelError, message, append(attributes, slog.Int("more", more))...)
 	}
+}
+
+// describeFailure returns the context and the attributes with which to log a failure of the user's code. No caller
+// sees that failure, so even the default logger reports it, except for an error during Close.
+func (b *Bus) describeFailure(ctx context.Context, topic string, err error) (context.Context, []slog.Attr) {
+	ending, panicked := errors.AsType[*panicError](err)
+	closing := ctx.Err() != nil || b.isClosing()
+	if panicked || !closing {
+		ctx = usercode.Advice(ctx)
+	}
+	cause := "error"
+	if panicked {
+		cause = "panic"
+	}
+	if panicked && !b.hasLogger { // the panic's value may hold a payload
+		err = fmt.Errorf("%s\n%s", ending.Summary(), ending.Stack)
+	}
+	err = stdjson.RedactMismatches(err) // a JSON error may quote the payload, which must not be logged
+	return ctx, []slog.Attr{slog.String("topic", topic), slog.String("cause", cause), slog.Any("error", err)}
 }
 
 // A logLimit allows one log record a second. Without it, a handler that fails for every message, or a lossy network,

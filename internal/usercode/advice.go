@@ -16,8 +16,8 @@ type adviceKey struct{}
 // can fix. The DefaultLogger logs only such lines.
 func Advice(ctx context.Context) context.Context { return context.WithValue(ctx, adviceKey{}, true) }
 
-// DefaultLogger returns the logger of a client without Options.Logger. It passes advice to slog.Default, once for each
-// cache and cause.
+// DefaultLogger returns the logger of a client or a bus without Options.Logger. It passes advice to slog.Default, once
+// for each cache or topic, and cause.
 func DefaultLogger() *slog.Logger { return slog.New(new(adviser)) }
 
 // maxAdvice limits the lines that one client logs, because a program may create any number of caches.
@@ -47,7 +47,7 @@ func (a *adviser) Handle(ctx context.Context, record slog.Record) error {
 func (a *adviser) isNew(record slog.Record) bool {
 	subject := []string{record.Message}
 	for attribute := range record.Attrs {
-		if slices.Contains([]string{"cache", "mirror", "prefix", "field", "cause", "context_key"}, attribute.Key) {
+		if slices.Contains([]string{"cache", "mirror", "topic", "prefix", "field", "cause", "context_key"}, attribute.Key) {
 			subject = append(subject, attribute.String())
 		}
 	}
