@@ -21,7 +21,7 @@ import (
 // The checksum is CRC-32C over all bytes before it. Raise the version for any change that older nodes would misread.
 // Older nodes then count the frame in Refused.Future and report a gap.
 const (
-	envelopeVersion = 1
+	envelopeVersion = 1 // must stay below 32: see isPlain
 
 	kindData      = 1
 	kindHeartbeat = 2

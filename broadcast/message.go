@@ -9,7 +9,8 @@ import (
 // A Message goes to every subscriber of its topic. The publisher sets Topic, Type, Version, Headers and Payload. The
 // bus overwrites the other fields.
 type Message struct {
-	// Origin names the bus that published the message ([Options.Origin]).
+	// Origin names the bus that published the message ([Options.Origin]). It is empty for a plain message: see
+	// [ReceivePlain].
 	Origin string
 	// Epoch differs for each new bus, even if its Origin is the same.
 	Epoch uint64
@@ -31,9 +32,17 @@ type Message struct {
 	Payload []byte
 }
 
-// ID returns "origin/epoch/seq", which is unique within the message's topic.
+// ID returns "origin/epoch/seq", which is unique within the message's topic. All plain messages have the same ID.
 func (m Message) ID() string {
 	return m.Origin + "/" + strconv.FormatUint(m.Epoch, 10) + "/" + strconv.FormatUint(m.Seq, 10)
+}
+
+// name identifies the message in errors and logs.
+func (m Message) name() string {
+	if m.Origin == "" {
+		return "a plain message"
+	}
+	return m.ID()
 }
 
 // A Gap reports that messages may have been missed. A handler gets it in the position of the missing messages.

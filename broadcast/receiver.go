@@ -75,6 +75,9 @@ func newReceiver(bus *Bus, topic string) *receiver {
 
 // Frame implements [Receiver].
 func (r *receiver) Frame(data []byte) {
+	if isPlain(data) && r.dispatchPlain(data) {
+		return
+	}
 	f, err := parseFrame(data)
 	switch database := r.bus.capabilities.database; {
 	case err != nil:
@@ -341,13 +344,18 @@ func (r *receiver) dispatch(from *incarnation, m Message) {
 		if own && !s.receiveOwn {
 			continue
 		}
-		switch s.queue.pushMessage(m) {
-		case overflowed:
-			r.bus.counters.gaps[Overflow].Add(1)
-			fallthrough
-		case dropped:
-			r.bus.counters.overflowed.Add(1)
-		}
+		r.push(s, m)
+	}
+}
+
+// push queues a message for one subscription, and counts an overflow.
+func (r *receiver) push(s *Subscription, m Message) {
+	switch s.queue.pushMessage(m) {
+	case overflowed:
+		r.bus.counters.gaps[Overflow].Add(1)
+		fallthrough
+	case dropped:
+		r.bus.counters.overflowed.Add(1)
 	}
 }
 

@@ -185,8 +185,8 @@ func (l *streamListener) frame(entry rueidis.XRangeSlice) {
 	}
 }
 
-// entryFrame returns the frame in a stream entry. It returns nil for an entry of another program, which the receiver
-// counts in Refused.Foreign.
+// entryFrame returns the frame in a stream entry. It returns nil for another program's entry without streamField,
+// which the receiver takes for an empty plain message.
 func entryFrame(entry rueidis.XRangeSlice) []byte {
 	at := slices.IndexFunc(entry.FieldValues, func(f rueidis.XRangeFieldValue) bool { return f.Field == streamField })
 	if at < 0 {

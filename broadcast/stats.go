@@ -25,7 +25,7 @@ type Stats struct {
 
 // Refused counts the incoming frames that the bus discarded, by reason.
 type Refused struct {
-	Foreign   uint64 // not written by this library
+	Foreign   uint64 // not written by this library, on a topic where no subscription has ReceivePlain
 	Truncated uint64 // cut short
 	Future    uint64 // of a newer version of this library
 	Corrupted uint64 // the checksum or the structure is wrong, or the frame is larger than Options.MaxFrameBytes

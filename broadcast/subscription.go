@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 	"github.com/go-nearcache/nearcache/internal/stdjson"
 	"github.com/go-nearcache/nearcache/internal/usercode"
+	"github.com/go-nearcache/nearcache/telemetry"
 )
 
 // A Handler receives the messages and gaps of a subscription. Its functions run on the subscription's goroutine, one
@@ -57,14 +58,15 @@ func QueueLimit(messages, bytes int) SubscribeOption {
 
 // Subscription is one handler on one topic. Its methods may be called from any goroutine.
 type Subscription struct {
-	bus        *Bus
-	receiver   *receiver
-	lane       *lane
-	handler    Handler
-	queue      *queue
-	receiveOwn bool
-	since      time.Time
-	live       atomic.Bool
+	bus          *Bus
+	receiver     *receiver
+	lane         *lane
+	handler      Handler
+	queue        *queue
+	receiveOwn   bool
+	receivePlain bool
+	since        time.Time
+	live         atomic.Bool
 
 	warnedOfFence atomic.Bool
 
@@ -157,17 +159,23 @@ func (s *Subscription) run() {
 	}
 }
 
-func (s *Subscription) handleMessage(m Message) {
-	ctx, process := s.bus.telemetry.Load().StartProcess(s.ctx, s.bus.destination(m.Topic), m.Headers)
-	if process.Recording() {
+// startProcess starts the process span of a message.
+func (b *Bus) startProcess(ctx context.Context, m *Message) (context.Context, telemetry.Process) {
+	ctx, process := b.telemetry.Load().StartProcess(ctx, b.destination(m.Topic), m.Headers)
+	if process.Recording() && m.Origin != "" { // a plain message has no ID
 		process.SetMessage(m.ID(), len(m.Payload))
 	}
+	return ctx, process
+}
+
+func (s *Subscription) handleMessage(m Message) {
+	ctx, process := s.bus.startProcess(s.ctx, &m)
 	var err error
 	defer func() { // deferred, so that it also runs if the handler calls runtime.Goexit
 		process.End(err)
 		s.bus.counters.delivered.Add(1)
 		if err != nil {
-			s.failed(ctx, "broadcast: handler failed", err, slog.String("message", m.ID()))
+			s.failed(ctx, "broadcast: handler failed", err, slog.String("message", m.name()))
 		}
 	}()
 	usercode.Catch(func() { err = usercode.Error(s.handler.Message(ctx, m), nil) }, func(ending *usercode.Ending) { err = &panicError{ending} })

@@ -108,7 +108,7 @@ func (t *Topic[T]) Subscribe(
 				if handler.Gap != nil {
 					handler.Gap(ctx, Gap{Reason: Unreadable, Topic: m.Topic, Origin: m.Origin, From: m.Seq, To: m.Seq})
 				}
-				return fmt.Errorf("broadcast: decode %s of %q: %w", m.ID(), m.Topic, stdjson.Redact(reflect.TypeFor[T](), err))
+				return fmt.Errorf("broadcast: decode %s of %q: %w", m.name(), m.Topic, stdjson.Redact(reflect.TypeFor[T](), err))
 			}
 			return handler.Value(ctx, value, m)
 		},
