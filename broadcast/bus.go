@@ -48,6 +48,7 @@ type Bus struct {
 	mu            sync.Mutex
 	closing       bool
 	subscriptions map[*Subscription]struct{}
+	reloaders     map[*reloadLoop]struct{}
 
 	closed   chan struct{} // closed when Close has finished
 	closeErr error
@@ -84,6 +85,7 @@ func New(options Options) (*Bus, error) {
 		epoch:         newEpoch(),
 		outbox:        outbox{maxMessages: int64(options.OutboxMessages), maxBytes: int64(options.OutboxBytes)},
 		subscriptions: make(map[*Subscription]struct{}),
+		reloaders:     make(map[*reloadLoop]struct{}),
 		closed:        make(chan struct{}),
 	}
 	if fences {
@@ -315,9 +317,10 @@ func (b *Bus) forget(s *Subscription) {
 	delete(b.subscriptions, s)
 }
 
-// Close sends the queued messages, tells the other nodes that this node is leaving, ends every subscription and closes
-// the transport. It returns when no handler or other goroutine of the bus is running, so a handler must not call it.
-// Later calls wait for the first call.
+// Close sends the queued messages, tells the other nodes that this node is leaving, ends every subscription and
+// [Reloader], and closes the transport. It ends one subscription at a time, while the others still handle messages.
+// It returns when no handler or other goroutine of the bus is running, so a handler must not call it. Later calls wait
+// for the first call.
 //
 // If ctx ends first, the queued messages fail with [ErrUndelivered], and the error of Close names the unfinished work.
 func (b *Bus) Close(ctx context.Context) error {
@@ -325,6 +328,7 @@ func (b *Bus) Close(ctx context.Context) error {
 	first := !b.closing
 	b.closing = true
 	subscriptions := slices.Collect(maps.Keys(b.subscriptions))
+	reloaders := slices.Collect(maps.Keys(b.reloaders))
 	b.mu.Unlock()
 	if !first {
 		if err := plumbing.Await(ctx, "broadcast: still closing", b.closed); err != nil {
@@ -335,11 +339,17 @@ func (b *Bus) Close(ctx context.Context) error {
 	defer close(b.closed)
 	lanes := b.closeLanes()
 	b.stopBeating()
+	for _, r := range reloaders {
+		r.cancel()
+	}
 	failures := []error{b.Flush(ctx)}
 	b.sayGoodbye(ctx, lanes)
 	b.stopSending()
-	for _, s := range subscriptions {
+	for _, s := range subscriptions { // one at a time, so that Handler.Closed callbacks do not overlap
 		failures = append(failures, s.Close(ctx))
+	}
+	for _, r := range reloaders {
+		failures = append(failures, r.close(ctx))
 	}
 	failures = append(failures, b.options.Transport.Close(ctx), b.awaitRest(ctx, lanes))
 	if b.ownTelemetry != nil {

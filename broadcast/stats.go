@@ -16,7 +16,7 @@ type Stats struct {
 	Retries       uint64 // repeated attempts to send a frame
 	FramesHeard   uint64 // readable frames received, including heartbeats and this bus's own frames
 	Delivered     uint64 // finished calls of Handler.Message, over all subscriptions
-	HandlerErrors uint64 // handler calls that returned an error or panicked
+	HandlerErrors uint64 // handler calls that returned an error or panicked, and failed reloads
 	Duplicates    uint64 // messages dropped because they arrived twice, or after their loss was reported
 	Overflowed    uint64 // messages dropped because a subscription's queue was full
 	Refused       Refused

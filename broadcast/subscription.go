@@ -65,6 +65,7 @@ type Subscription struct {
 	queue        *queue
 	receiveOwn   bool
 	receivePlain bool
+	untraced     bool // the handler only wakes a reloader, which records the process span itself
 	since        time.Time
 	live         atomic.Bool
 
@@ -169,6 +170,11 @@ func (b *Bus) startProcess(ctx context.Context, m *Message) (context.Context, te
 }
 
 func (s *Subscription) handleMessage(m Message) {
+	if s.untraced {
+		_ = s.handler.Message(s.ctx, m) // a reloader's handler cannot fail
+		s.bus.counters.delivered.Add(1)
+		return
+	}
 	ctx, process := s.bus.startProcess(s.ctx, &m)
 	var err error
 	defer func() { // deferred, so that it also runs if the handler calls runtime.Goexit
@@ -240,7 +246,7 @@ func (s *Subscription) handleGap(gap Gap) {
 	}
 }
 
-// A panicError is the error for a handler that panicked or called runtime.Goexit.
+// A panicError is the error for a handler, or a reloader's Load, that panicked or called runtime.Goexit.
 type panicError struct{ *usercode.Ending }
 
 func (e *panicError) Error() string {
