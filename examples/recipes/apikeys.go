@@ -48,7 +48,10 @@ func NewAuth(client *nearcache.Client, db Database) (*Auth, error) {
 		Name: "api-keys", Prefix: "auth:key:", Load: db.Key, TTL: ttl,
 		NegativeTTL: time.Minute, // a client that repeats a revoked key costs no queries
 	})
-	users, usersErr := nearcache.New(client, nearcache.Config[User]{Name: "api-users", Prefix: "auth:user:", Load: db.User, TTL: ttl})
+	users, usersErr := nearcache.New(client, nearcache.Config[User]{
+		Name: "api-users", Prefix: "auth:user:", Load: db.User, TTL: ttl,
+		NegativeTTL: time.Minute, // the key of a deleted user costs no queries either
+	})
 	if err := errors.Join(keysErr, usersErr); err != nil {
 		return nil, err
 	}
@@ -94,5 +97,5 @@ func (a *Auth) RevokeAll(ctx context.Context, user string) error {
 	return a.UserChanged(ctx, user)
 }
 
-// UserChanged must follow each commit that changes a user's permissions or deletes the user.
+// UserChanged must follow each commit that creates or deletes a user, or changes the user's permissions.
 func (a *Auth) UserChanged(ctx context.Context, user string) error { return a.users.Delete(ctx, user) }

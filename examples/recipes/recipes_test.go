@@ -83,6 +83,7 @@ func testRevocations(t *testing.T, fault func(*nearcachetest.Faults)) {
 		keys:  map[string]Key{Hash("a1"): {User: "ada"}, Hash("a2"): {User: "ada"}, Hash("a3"): {User: "ada"}, Hash("g1"): {User: "grace"}},
 		users: map[string]User{"ada": {Permissions: []string{"read"}}, "grace": {Permissions: []string{"read"}}},
 	}
+	db.keys[Hash("d1")] = Key{User: "deleted"}
 	redis, faults := nearcachetest.NewRedis(t), nearcachetest.NewFaults(t)
 	options := nearcache.Options{Prefixes: []string{"auth:"}, MaxStaleness: time.Second}
 	admin, err := NewAuth(redis.NewClient(t, options), db)
@@ -93,7 +94,7 @@ func testRevocations(t *testing.T, fault func(*nearcachetest.Faults)) {
 	valid := func(want string) {
 		t.Helper()
 		var got []string
-		for _, token := range []string{"a1", "a2", "a3", "a4", "g1"} {
+		for _, token := range []string{"a1", "a2", "a3", "a4", "d1", "g1"} {
 			if _, err := node.Check(t.Context(), token, "read"); err == nil {
 				got = append(got, token)
 			} else if !errors.Is(err, ErrDenied) {
