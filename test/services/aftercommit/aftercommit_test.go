@@ -2,9 +2,8 @@ package aftercommit_test
 
 import (
 	"context"
-	"database/sql/driver"
 	"errors"
-	"io"
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -12,10 +11,10 @@ import (
 	"time"
 
 	"gorm.io/gorm"
-	"gorm.io/gorm/clause"
 
+	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/nearcachetest"
+	"github.com/go-nearcache/nearcache/test/services/sqltest"
 )
 
 func TestPageHasTheTestedCode(t *testing.T) {
@@ -45,11 +44,10 @@ func (u *eagerUser) AfterSave(tx *gorm.DB) error {
 }
 
 func TestDeleteInAfterSaveLeavesAStaleRow(t *testing.T) {
-	s := start(t, startPostgres(t), 0)
-	harness.Check(t, orm.Callback().Update().Remove("cache"))
+	s := start(t, sqltest.StartPostgres(t), 0)
 	harness.Check(t, orm.Save(&eagerUser{"1", "new", s}).Error)
 
-	row, err := load(t.Context(), "1")
+	row, err := load(t.Context(), 1)
 	harness.Check(t, err)
 	if row.Name != "new" {
 		t.Fatalf("the database has %q", row.Name)
@@ -57,28 +55,36 @@ func TestDeleteInAfterSaveLeavesAStaleRow(t *testing.T) {
 	s.wantNames("old", "old", absent)
 }
 
-// inWrite calls run inside write, with its context.
-func inWrite(ctx context.Context, run func(*gorm.DB) error) error {
-	return write(ctx, func(ctx context.Context) error { return run(orm.WithContext(ctx)) })
+// renamed returns a user with the name "new".
+func renamed(id uint) *User {
+	return &User{Model: gorm.Model{ID: id, CreatedAt: time.Now()}, Name: "new"}
 }
 
+// inTransaction calls run in a transaction inside write.
 func inTransaction(ctx context.Context, run func(*gorm.DB) error) error {
-	return inWrite(ctx, func(session *gorm.DB) error { return session.Transaction(run) })
+	return write(ctx, func(ctx context.Context) error { return orm.WithContext(ctx).Transaction(run) })
 }
 
-// statement returns a function that runs one statement inside write.
-func statement(run func(*gorm.DB) *gorm.DB) func(context.Context) error {
-	return func(ctx context.Context) error {
-		return inWrite(ctx, func(session *gorm.DB) error { return run(session).Error })
-	}
+// saveIn renames a user in a transaction, with a nested write.
+func saveIn(tx *gorm.DB, id uint) error {
+	return write(tx.Statement.Context, func(ctx context.Context) error {
+		return errors.Join(tx.Save(renamed(id)).Error, changed(ctx, userKey(id)))
+	})
 }
 
 func TestGormWrites(t *testing.T) { onEachDatabase(t, testGormWrites) }
 
-func testGormWrites(t *testing.T, server database) {
+func testGormWrites(t *testing.T, server sqltest.Server) {
 	refusal := errors.New("out of stock")
-	saveAndFail := func(tx *gorm.DB) error { return errors.Join(tx.Save(&User{"2", "new"}).Error, refusal) }
+	saveAndFail := func(tx *gorm.DB) error { return errors.Join(saveIn(tx, 2), refusal) }
 	unchanged := []string{"old", "old", absent}
+	endedWrite := func(ctx context.Context) (ended context.Context) {
+		_ = write(ctx, func(ctx context.Context) error {
+			ended = ctx
+			return nil
+		})
+		return ended
+	}
 
 	for _, test := range []struct {
 		name  string
@@ -86,39 +92,29 @@ func testGormWrites(t *testing.T, server database) {
 		fails string // a part of the error
 		want  []string
 	}{{
-		name: "Save",
-		run:  func(ctx context.Context) error { return save(ctx, &User{"1", "new"}) },
-		want: []string{"new", "old", absent},
+		name: "Save with a generated ID",
+		run:  func(ctx context.Context) error { return save(ctx, &User{Name: "new"}) },
+		want: []string{"old", "old", "new"},
 	}, {
 		// GORM tries an update in one transaction, and inserts the row in a second one.
 		name: "Save of a new row",
-		run:  func(ctx context.Context) error { return save(ctx, &User{"3", "new"}) },
+		run:  func(ctx context.Context) error { return save(ctx, renamed(3)) },
 		want: []string{"old", "old", "new"},
 	}, {
-		name: "Delete",
+		name: "a soft deletion",
 		run: func(ctx context.Context) error {
-			return inWrite(ctx, func(session *gorm.DB) error { return session.Delete(&User{ID: "1"}).Error })
+			return inTransaction(ctx, func(tx *gorm.DB) error {
+				return errors.Join(tx.Delete(&User{}, 1).Error, changed(tx.Statement.Context, userKey(1)))
+			})
 		},
 		want: []string{absent, "old", absent},
 	}, {
-		name: "a nested write and transaction",
+		name: "nested writes around a rollback to a savepoint",
 		run: func(ctx context.Context) error {
 			return inTransaction(ctx, func(tx *gorm.DB) error {
-				return write(tx.Statement.Context, func(ctx context.Context) error {
-					return tx.WithContext(ctx).Transaction(func(tx *gorm.DB) error { return tx.Save(&User{"1", "new"}).Error })
-				})
-			})
-		},
-		want: []string{"new", "old", absent},
-	}, {
-		name: "a rollback to a savepoint",
-		run: func(ctx context.Context) error {
-			return inTransaction(ctx, func(tx *gorm.DB) error {
-				if err := tx.Save(&User{"1", "new"}).Error; err != nil {
-					return err
-				}
+				err := saveIn(tx, 1)
 				_ = tx.Transaction(saveAndFail)
-				return tx.Create(&User{"3", "new"}).Error
+				return errors.Join(err, saveIn(tx, 3))
 			})
 		},
 		want: []string{"new", "old", "new"},
@@ -128,130 +124,19 @@ func testGormWrites(t *testing.T, server database) {
 		fails: refusal.Error(),
 		want:  unchanged,
 	}, {
-		name:  "Save outside write",
-		run:   func(ctx context.Context) error { return orm.WithContext(ctx).Save(&User{"1", "new"}).Error },
-		fails: "inside write",
-		want:  unchanged,
-	}, {
-		name: "a batch without IDs",
-		run: func(ctx context.Context) error {
-			return inWrite(ctx, func(session *gorm.DB) error {
-				return session.Model(&User{}).Where("name = 'old'").Update("name", "new").Error
-			})
-		},
-		want: []string{"new", "new", absent},
-	}, {
-		name: "a batch update with Returning",
-		run: func(ctx context.Context) error {
-			return inWrite(ctx, func(session *gorm.DB) error {
-				return session.Model(&[]User{}).Clauses(clause.Returning{}).Where("name = 'old'").Update("name", "new").Error
-			})
-		},
-		want: []string{"new", "new", absent},
-	}, {
-		name: "a batch deletion with Returning",
-		run: func(ctx context.Context) error {
-			return inWrite(ctx, func(session *gorm.DB) error {
-				return session.Clauses(clause.Returning{}).Where("name = 'old'").Delete(&[]User{}).Error
-			})
-		},
-		want: []string{absent, absent, absent},
-	}, {
-		name: "UpdateColumn, which runs no hook",
-		run: statement(func(session *gorm.DB) *gorm.DB {
-			return session.Model(&[]User{{ID: "1"}, {ID: "2"}}).UpdateColumn("name", "new")
-		}),
-		want: []string{"new", "new", absent},
-	}, {
-		name: "a slice of pointers, as associations have",
-		run:  statement(func(session *gorm.DB) *gorm.DB { return session.Save([]*User{{"1", "new"}, {"3", "new"}}) }),
-		want: []string{"new", "old", "new"},
-	}, {
 		name: "later work with the context of an earlier write",
-		run: func(ctx context.Context) error {
-			var later context.Context
-			err := write(ctx, func(ctx context.Context) error {
-				later = context.WithoutCancel(ctx)
-				return nil
-			})
-			return errors.Join(err, save(later, &User{"1", "new"}))
-		},
+		run:  func(ctx context.Context) error { return save(endedWrite(ctx), renamed(1)) },
 		want: []string{"new", "old", absent},
 	}, {
-		name: "a statement with the context of an ended write",
-		run: func(ctx context.Context) error {
-			var later *gorm.DB
-			err := inWrite(ctx, func(session *gorm.DB) error {
-				later = session
-				return nil
-			})
-			return errors.Join(err, later.Save(&User{"1", "new"}).Error)
-		},
+		name:  "changed outside write",
+		run:   func(ctx context.Context) error { return changed(ctx, userKey(1)) },
 		fails: "inside write",
 		want:  unchanged,
 	}, {
-		name: "a failure after a statement without a transaction",
-		run: statement(func(session *gorm.DB) *gorm.DB {
-			fail := func(tx *gorm.DB) { _ = tx.AddError(refusal) }
-			_ = session.AddError(orm.Callback().Update().Replace("gorm:after_update", fail))
-			return session.Session(&gorm.Session{SkipDefaultTransaction: true}).Save(&User{"1", "new"})
-		}),
-		fails: refusal.Error(),
-		want:  []string{"new", "old", absent},
-	}, {
-		name: "an insert outside write that changes nothing, as for an existing association",
-		run: func(ctx context.Context) error {
-			return orm.WithContext(ctx).Clauses(clause.OnConflict{DoNothing: true}).Create(&User{"1", "new"}).Error
-		},
-		want: unchanged,
-	}, {
-		name: "a global update that returns into one struct",
-		run: statement(func(session *gorm.DB) *gorm.DB {
-			global := session.Session(&gorm.Session{AllowGlobalUpdate: true})
-			return global.Model(&User{}).Clauses(clause.Returning{}).Update("name", "new")
-		}),
-		want: []string{"new", "new", absent},
-	}, {
-		name: "a slice without Returning",
-		run: statement(func(session *gorm.DB) *gorm.DB {
-			return session.Model(&[]User{}).Where("name = 'old'").Update("name", "new")
-		}),
-		want: []string{"new", "new", absent},
-	}, {
-		name: "Returning into one struct",
-		run: statement(func(session *gorm.DB) *gorm.DB {
-			return session.Model(&User{}).Clauses(clause.Returning{}).Where("name = 'old'").Update("name", "new")
-		}),
-		want: []string{"new", "new", absent},
-	}, {
-		name: "a deletion that returns into one struct",
-		run: statement(func(session *gorm.DB) *gorm.DB {
-			return session.Model(&[]User{}).Clauses(clause.Returning{}).Where("name = 'old'").Delete(&User{})
-		}),
-		want: []string{absent, absent, absent},
-	}, {
-		name: "a deletion by a list of IDs",
-		run:  statement(func(session *gorm.DB) *gorm.DB { return session.Delete(&[]User{}, []string{"1", "2"}) }),
-		want: []string{absent, absent, absent},
-	}, {
-		name: "Create from a map",
-		run: statement(func(session *gorm.DB) *gorm.DB {
-			return session.Model(&User{}).Create(map[string]any{"ID": "3", "Name": "new"})
-		}),
-		fails: "clause.Returning",
+		name:  "changed with the context of an ended write",
+		run:   func(ctx context.Context) error { return changed(endedWrite(ctx), userKey(1)) },
+		fails: "inside write",
 		want:  unchanged,
-	}, {
-		name: "an association",
-		run: func(ctx context.Context) error {
-			type Family struct {
-				ID    string
-				Users []User `gorm:"foreignKey:Name"`
-			}
-			return inWrite(ctx, func(session *gorm.DB) error {
-				return session.Model(&Family{ID: "old"}).Association("Users").Clear()
-			})
-		},
-		want: []string{"", "", absent},
 	}} {
 		t.Run(test.name, func(t *testing.T) {
 			s := start(t, server, 0)
@@ -266,37 +151,78 @@ func testGormWrites(t *testing.T, server database) {
 	}
 }
 
-func TestFailures(t *testing.T) {
-	server := startPostgres(t)
-	for library, update := range map[string]func(context.Context) error{
-		"sql":  func(ctx context.Context) error { return rename(ctx, "1", "new") },
-		"GORM": func(ctx context.Context) error { return save(ctx, &User{"1", "new"}) },
-	} {
-		t.Run(library+"/none", func(t *testing.T) {
-			s := start(t, server, 0)
-			harness.Check(t, update(t.Context()))
-			s.wantNames("new", "old", absent)
-		})
+// Between the SELECT and the UPDATE of moveTeam, a second writer takes user 2 out of the team, and adds user 3.
+func TestMoveTeamChangesOnlyRowsThatItNames(t *testing.T) {
+	onEachDatabase(t, func(t *testing.T, server sqltest.Server) {
+		s := start(t, server, 0)
+		_, second := server.Open(t, nil)
+		harness.Check(t, orm.Callback().Update().Before("gorm:update").Register("second writer", func(*gorm.DB) {
+			harness.Check(t, second.Model(renamed(2)).Update("team", 9).Error)
+			harness.Check(t, second.Create(renamed(3)).Error)
+			harness.Check(t, s.reader.Invalidate(t.Context(), "2", "3"))
+		}))
+		harness.Check(t, moveTeam(t.Context(), 0, 7))
 
-		t.Run(library+"/the reply to the commit is lost", func(t *testing.T) {
-			s := start(t, server, 0)
-			s.commit = func(tx driver.Tx) error { return errors.Join(tx.Commit(), io.ErrUnexpectedEOF) }
-			harness.Mentions(t, update(t.Context()), io.ErrUnexpectedEOF.Error())
-			s.wantNames("new", "old", absent)
-		})
-
-		t.Run(library+"/the context ends with the commit", func(t *testing.T) {
-			s := start(t, server, 0)
-			ctx, cancel := context.WithCancel(t.Context())
-			defer cancel()
-			s.commit = func(tx driver.Tx) error {
-				defer cancel()
-				return tx.Commit()
+		for id, want := range map[uint]int{1: 7, 2: 9, 3: 0} {
+			row, err := load(t.Context(), id)
+			harness.Check(t, err)
+			cached, err := s.reader.Get(t.Context(), fmt.Sprint(id), nearcache.Fresh())
+			harness.Check(t, err)
+			if row.Team != want || cached.Team != want {
+				t.Errorf("user %d has team %d in the database and %d in the cache, want %d", id, row.Team, cached.Team, want)
 			}
-			harness.Check(t, update(ctx))
-			harness.Eventually(t, "the other node reads the new row", func() bool { return s.names()[0] == "new" })
-		})
+		}
+	})
+}
 
+// A request is cancelled while its statement waits for a row lock. MariaDB still executes that statement later.
+func TestMariaDBNeedsATransaction(t *testing.T) {
+	server := sqltest.StartMariaDB(t)
+	for name, test := range map[string]struct {
+		rename func(ctx context.Context, id, name string) error
+		row    string
+	}{
+		"a transaction rolls back": {renameInTransaction, "old"},
+		"a bare statement leaves a stale item": {func(ctx context.Context, id, name string) error {
+			_, err := db.ExecContext(ctx, "UPDATE users SET name = $2 WHERE id = $1", id, name)
+			return errors.Join(err, client.Invalidate(context.WithoutCancel(ctx), "user:"+id))
+		}, "new"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := start(t, server, 0)
+			updating := func() (running bool) {
+				const query = "SELECT count(*) FROM information_schema.processlist WHERE info LIKE 'UPDATE%'"
+				harness.Check(t, db.QueryRow(query).Scan(&running))
+				return running
+			}
+			lock := orm.Begin()
+			harness.Check(t, lock.Exec("SELECT id FROM users FOR UPDATE").Error)
+			ctx, cancel := context.WithCancel(t.Context())
+			result := make(chan error, 1)
+			go func() { result <- test.rename(ctx, "1", "new") }()
+			harness.Eventually(t, "the statement waits", updating)
+			cancel()
+			harness.Mentions(t, <-result, context.Canceled.Error())
+			harness.Check(t, lock.Commit().Error) // the other node reads first
+			harness.Eventually(t, "the statement ends", func() bool { return !updating() })
+
+			row, err := load(t.Context(), 1)
+			harness.Check(t, err)
+			if row.Name != test.row {
+				t.Errorf("the database has %q, want %q", row.Name, test.row)
+			}
+			s.wantNames("old", "old", absent)
+		})
+	}
+}
+
+// TestBadDaysOnDatabases in test/integration/manual covers cancelled requests, lost replies and outages of Redis.
+func TestFailures(t *testing.T) {
+	server := sqltest.StartPostgres(t)
+	for library, update := range map[string]func(context.Context) error{
+		"sql":  func(ctx context.Context) error { return renameInTransaction(ctx, "1", "new") },
+		"GORM": func(ctx context.Context) error { return save(ctx, renamed(1)) },
+	} {
 		t.Run(library+"/a panic follows the commit", func(t *testing.T) {
 			s := start(t, server, 0)
 			defer func() {
@@ -311,18 +237,6 @@ func TestFailures(t *testing.T) {
 			})
 		})
 
-		t.Run(library+"/Redis is down", func(t *testing.T) {
-			s := start(t, server, 0)
-			s.faults.RefuseConnections()
-			s.faults.Cut(nearcachetest.Links | nearcachetest.Data)
-			harness.AwaitDown(t, client)
-			harness.Check(t, update(t.Context()))
-			s.wantNames("old", "old", absent)
-
-			s.faults.AcceptConnections()
-			harness.Eventually(t, "the other node reads the new row", func() bool { return s.names()[0] == "new" })
-		})
-
 		t.Run(library+"/the client is closed", func(t *testing.T) {
 			start(t, server, 0)
 			harness.CloseNode(t, client)
@@ -333,7 +247,7 @@ func TestFailures(t *testing.T) {
 
 // The server may finish a commit after the driver has given up, and so after the invalidation.
 func TestSourceLagCoversALateCommit(t *testing.T) {
-	server := startPostgres(t)
+	server := sqltest.StartPostgres(t)
 	for sourceLag, want := range map[time.Duration]string{0: "old", 10 * time.Minute: "new"} {
 		t.Run(sourceLag.String(), func(t *testing.T) {
 			s := start(t, server, sourceLag)

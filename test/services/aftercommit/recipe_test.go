@@ -6,18 +6,21 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"reflect"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
 
 	"gorm.io/gorm"
-	"gorm.io/gorm/clause"
 
 	"github.com/go-nearcache/nearcache"
 )
 
-type User struct{ ID, Name string }
+type User struct {
+	gorm.Model
+	Name string
+	Team int
+}
 
 var (
 	client *nearcache.Client
@@ -61,7 +64,7 @@ func changed(ctx context.Context, keys ...string) error {
 	return nil
 }
 
-func rename(ctx context.Context, id, name string) error {
+func renameInTransaction(ctx context.Context, id, name string) error {
 	return write(ctx, func(ctx context.Context) error {
 		tx, err := db.BeginTx(ctx, nil)
 		if err != nil {
@@ -78,113 +81,41 @@ func rename(ctx context.Context, id, name string) error {
 	})
 }
 
-// register runs once. Callbacks also see the statements that skip hooks.
-func register(orm *gorm.DB) error {
-	const commit = "gorm:commit_or_rollback_transaction"
-	return errors.Join(
-		orm.Callback().Update().Before("gorm:update").Register("cache:select", selectUsers),
-		orm.Callback().Delete().Before("gorm:delete").Register("cache:select", selectUsers),
-		orm.Callback().Create().Before(commit).Register("cache", recordUsers),
-		orm.Callback().Update().Before(commit).Register("cache", recordUsers),
-		orm.Callback().Delete().Before(commit).Register("cache", recordUsers))
-}
+func userKey(id uint) string { return fmt.Sprint("user:", id) }
 
-// selectUsers finds the rows that an update or a deletion is about to change.
-func selectUsers(tx *gorm.DB) {
-	if tx.Error != nil || !writesUsers(tx) {
-		return
-	}
-	ids, complete := modelIDs(tx)
-	where, hasWhere := tx.Statement.Clauses["WHERE"]
-	_, joins := tx.Statement.Clauses["FROM"]
-	switch {
-	case complete:
-	case joins && tx.Statement.ReflectValue.Kind() == reflect.Slice: // Returning must name the rows
-	case hasWhere:
-		ids = lockUsers(tx, where.Expression)
-	case tx.AllowGlobalUpdate:
-		ids = lockUsers(tx)
-	}
-	tx.InstanceSet("cache:ids", ids)
-}
-
-// recordUsers records the statement's keys, and fails if it has changed more rows than those.
-func recordUsers(tx *gorm.DB) {
-	unchanged := tx.RowsAffected == 0 && tx.Error == nil
-	if unchanged || !writesUsers(tx) {
-		return
-	}
-	ids, complete := modelIDs(tx) // now with generated IDs, and those of Returning
-	if selected, ok := tx.InstanceGet("cache:ids"); ok {
-		ids = append(ids, selected.([]string)...)
-	}
-	slices.Sort(ids)
-	ids = slices.Compact(ids)
-
-	known := tx.RowsAffected <= int64(len(ids))
-	_, upserts := tx.Statement.Clauses["ON CONFLICT"]
-	if !known && upserts && complete { // MySQL counts an updated row twice
-		known = len(lockUsers(tx, gorm.Expr("id IN ?", ids))) == len(ids)
-	}
-	if !known {
-		_ = tx.AddError(errors.New("unknown users changed: pass Users with IDs, or &[]User{} with clause.Returning"))
-	}
-	var keys []string
-	for _, id := range ids {
-		keys = append(keys, "user:"+id)
-	}
-	_ = tx.AddError(changed(tx.Statement.Context, keys...))
-}
-
-func writesUsers(tx *gorm.DB) bool {
-	table := tx.Statement.Table
-	if table == "" && tx.Statement.TableExpr != nil {
-		table = tx.Statement.TableExpr.SQL
-	}
-	return table == "users" || table == tx.Statement.Quote("users")
-}
-
-// modelIDs returns the IDs in the statement's model. complete means that it has users, and each has an ID.
-func modelIDs(tx *gorm.DB) (ids []string, complete bool) {
-	if !tx.Statement.ReflectValue.IsValid() {
-		return nil, false
-	}
-	switch model := tx.Statement.ReflectValue.Interface().(type) {
-	case User:
-		ids = append(ids, model.ID)
-	case []User:
-		for _, user := range model {
-			ids = append(ids, user.ID)
-		}
-	case []*User:
-		for _, user := range model {
-			ids = append(ids, user.ID)
-		}
-	}
-	complete = len(ids) > 0 && !slices.Contains(ids, "")
-	return slices.DeleteFunc(ids, func(id string) bool { return id == "" }), complete
-}
-
-// lockUsers selects the matching IDs FOR UPDATE, in the statement's transaction.
-func lockUsers(tx *gorm.DB, where ...clause.Expression) (ids []string) {
-	query := tx.Session(&gorm.Session{NewDB: true}).Unscoped().Model(&User{}).Clauses(where...)
-	query.Statement.TableExpr = tx.Statement.TableExpr // as in Table("tenant.users")
-	lock := clause.Locking{Strength: "UPDATE"}
-	if tx.Name() == "postgres" {
-		lock.Strength = "NO KEY UPDATE" // a stronger lock can deadlock with foreign keys
-	}
-	_ = tx.AddError(query.Clauses(lock).Pluck("id", &ids).Error)
-	return ids
+// load is for LoadKeyed, with gorm.ErrRecordNotFound as Config.NotFound.
+func load(ctx context.Context, id uint) (user User, err error) {
+	err = orm.WithContext(ctx).First(&user, "id = ?", id).Error // Find would cache an empty User
+	return user, err
 }
 
 func save(ctx context.Context, user *User) error {
 	return write(ctx, func(ctx context.Context) error {
-		return orm.WithContext(ctx).Save(user).Error // or Transaction
+		err := orm.WithContext(ctx).Save(user).Error            // or Create, Updates, Delete
+		return errors.Join(err, changed(ctx, userKey(user.ID))) // a new user has its ID only now
 	})
 }
 
-// load is Config.Load, with gorm.ErrRecordNotFound as Config.NotFound.
-func load(ctx context.Context, id string) (user User, err error) {
-	err = orm.WithContext(ctx).First(&user, "id = ?", id).Error // Find would cache an empty User
-	return user, err
+func moveTeam(ctx context.Context, from, to int) error {
+	condition := gorm.Expr("team = ?", from)
+	return write(ctx, func(ctx context.Context) error {
+		return orm.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
+			var ids []uint
+			if err := tx.Model(&User{}).Where(condition).Order("id").Pluck("id", &ids).Error; err != nil {
+				return err
+			}
+			for _, id := range ids {
+				if err := changed(ctx, userKey(id)); err != nil {
+					return err
+				}
+			}
+			for batch := range slices.Chunk(ids, 500) { // a statement has a limit on parameters
+				rows := tx.Model(&User{}).Where("id IN ? AND (?)", batch, condition) // a row may have left the team
+				if err := rows.Update("team", to).Error; err != nil {                // or Delete(&User{})
+					return err
+				}
+			}
+			return nil
+		})
+	})
 }

@@ -1,4 +1,5 @@
-package aftercommit_test
+// Package sqltest starts PostgreSQL and MariaDB for the recipes of the manual, and lets a test intercept each commit.
+package sqltest
 
 import (
 	"context"
@@ -24,27 +25,24 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
-// A database is a server that runs until its test ends.
-type database struct {
-	connector driver.Connector
-	dialector func(*sql.DB) gorm.Dialector
+// A Server runs until its test ends.
+type Server struct {
+	connector     driver.Connector
+	dialector     func(*sql.DB) gorm.Dialector
+	questionMarks bool // its placeholder is ? instead of $1
 }
 
-func onEachDatabase(t *testing.T, test func(*testing.T, database)) {
-	t.Run("PostgreSQL", func(t *testing.T) { test(t, startPostgres(t)) })
-	t.Run("MariaDB", func(t *testing.T) { test(t, startMariaDB(t)) })
-}
-
-func startPostgres(t *testing.T) database {
+// StartPostgres returns a server with an empty database.
+func StartPostgres(t *testing.T) Server {
 	config, err := pgx.ParseConfig(postgrestest.Start(t).URL())
 	harness.Check(t, err)
-	return database{stdlib.GetConnector(*config), func(db *sql.DB) gorm.Dialector {
+	return Server{connector: stdlib.GetConnector(*config), dialector: func(db *sql.DB) gorm.Dialector {
 		return postgres.New(postgres.Config{Conn: db})
 	}}
 }
 
-// startMariaDB returns a server on which GORM uses no RETURNING, as on MySQL.
-func startMariaDB(t *testing.T) database {
+// StartMariaDB returns a server on which GORM uses no RETURNING, as on MySQL.
+func StartMariaDB(t *testing.T) Server {
 	binary, err := exec.LookPath("mariadbd")
 	if err != nil {
 		binary = "/usr/sbin/mariadbd" // only root has this folder on its PATH
@@ -61,7 +59,9 @@ func startMariaDB(t *testing.T) database {
 	}
 	t.Cleanup(process.Kill)
 
-	connector, err := mysqldriver.MySQLDriver{}.OpenConnector("root@tcp(" + port.Addr() + ")/test?multiStatements=true")
+	// With interpolateParams, no statement is prepared, so all pass through conn.ExecContext.
+	dsn := "root@tcp(" + port.Addr() + ")/test?interpolateParams=true&parseTime=true"
+	connector, err := mysqldriver.MySQLDriver{}.OpenConnector(dsn)
 	harness.Check(t, err)
 	probe := sql.OpenDB(connector)
 	defer probe.Close()
@@ -70,7 +70,7 @@ func startMariaDB(t *testing.T) database {
 	if err := process.Await(ctx, func() error { return probe.PingContext(ctx) }); err != nil {
 		t.Fatalf("MariaDB takes no connections: %v\n%s", err, child.Tail(log))
 	}
-	return database{connector, func(db *sql.DB) gorm.Dialector {
+	return Server{connector: connector, questionMarks: true, dialector: func(db *sql.DB) gorm.Dialector {
 		return mysql.New(mysql.Config{Conn: db, DisableWithReturning: true})
 	}}
 }
