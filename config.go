@@ -172,6 +172,9 @@ type Config[V any] struct {
 	// time after an invalidation may return the old state. Its readers get the result, but no node that has seen the
 	// invalidation stores it, in Redis or in L1. Default 0: the loader sees every committed change; up to 10 minutes.
 	// Not with NewTagged.
+	//
+	// Every client that invalidates or forgets an item must have this cache open, even that of a job. Otherwise a load
+	// can store the old state again. A cache whose loader reads this cache needs its own SourceLag.
 	SourceLag time.Duration
 
 	// RefreshAhead reloads an item in the background when it is read with less than this share of its TTL left. So

@@ -17,6 +17,9 @@ type Airport struct {
 }
 
 // A database is the source behind the cache. Implement it with your queries, which must obey their context.
+//
+// On MySQL and MariaDB, save needs a transaction, even for one statement. Otherwise a cancelled statement can commit
+// after its invalidation, and the old row stays cached.
 type database interface {
 	airport(ctx context.Context, code string) (Airport, error)
 	save(ctx context.Context, airport Airport) error

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
@@ -25,7 +24,7 @@ func must[V any](value V, err error) V {
 
 // connect sets the page's variable client to a new node.
 func connect(t *testing.T, redis *nearcachetest.Redis) {
-	client = redis.NewClient(t, nearcache.Options{Prefixes: []string{"user:", "tenant:", "page:", "jwks:"}})
+	client = redis.NewClient(t, nearcache.Options{Prefixes: []string{"user:", "tenant:", "page:"}})
 }
 
 // A source gives the same answer for every key, and counts its calls.
@@ -68,6 +67,10 @@ func TestMaxAge(t *testing.T) {
 		{[]string{"max-age=3600"}, "", 10 * time.Second},
 		{[]string{`public, Max-Age="5"`}, "", 5 * time.Second},
 		{[]string{"max-age=8", "s-maxage=5"}, "2", 3 * time.Second},
+		{[]string{"max-age=0, s-maxage=6"}, "", 6 * time.Second},
+		{[]string{"s-maxage=6, max-age=0"}, "", 6 * time.Second},
+		{[]string{"s-maxage=0, max-age=6"}, "", 0},
+		{[]string{"private, s-maxage=6"}, "", 0},
 		{[]string{"max-age=5"}, "-3", 5 * time.Second},
 		{[]string{"max-age=5"}, "9", 0},
 		{[]string{"max-age=soon"}, "", 0},
@@ -129,43 +132,6 @@ func TestReload(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestSigningKeys(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
-		redis := nearcachetest.NewRedis(t)
-		var issuer source[KeySet]
-		var nodes [2]SigningKeys
-		for i := range nodes {
-			connect(t, redis)
-			nodes[i] = must(newSigningKeys(issuer.load))
-		}
-		later := func(set KeySet, err error) {
-			time.Sleep(11 * time.Second)
-			issuer.set(set, err)
-		}
-		requests := func(id, want string, totalCalls int) {
-			t.Helper()
-			for i := range 20 {
-				if key, err := nodes[i%2].Key(ctx, "issuer", id); string(key) != want || (err != nil) != (want == "") {
-					t.Fatalf("the key %s is %q, %v; want %q", id, key, err, want)
-				}
-				synctest.Wait()
-			}
-			issuer.wantCalls(t, totalCalls)
-		}
-		issuer.set(nil, errDown)
-		requests("1", "", 1)
-		later(KeySet{"1": []byte("old")}, nil)
-		requests("1", "old", 2)
-		later(nil, errDown)
-		requests("1", "old", 2)
-		requests("unknown", "", 3)
-		requests("1", "old", 3)
-		later(KeySet{"2": []byte("new")}, nil)
-		requests("2", "new", 4)
-		requests("1", "", 4)
-	})
 }
 
 func TestDirectory(t *testing.T) {
