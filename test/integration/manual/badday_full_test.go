@@ -1,0 +1,53 @@
+//go:build full
+
+package manual_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestBadDays(t *testing.T) { testBadDays(t, "folder_test.go", onFiles) }
+
+// scripts/test-full leaves this test to the nightly run, because of its name.
+func TestBadDaysOnDatabases(t *testing.T) { testBadDays(t, "sql_test.go", onDatabases) }
+
+// testBadDays appends the writing blocks for some sources to a file in testdata/badday, and runs their recipes.
+func testBadDays(t *testing.T, file string, sources []string) {
+	const folder = "test/integration/manual/testdata/badday/"
+	parts := []string{read(t, folder+file)}
+	recipes := make(map[string]string) // for each source, the elements of a map literal
+	for _, block := range writingBlocks {
+		if !slices.ContainsFunc(block.sources, func(source string) bool { return slices.Contains(sources, source) }) {
+			continue
+		}
+		parts = append(parts, block.declarations(t))
+		for _, source := range block.sources {
+			for _, name := range block.recipes {
+				recipes[source] += fmt.Sprintf("%q: %[1]s, ", name)
+			}
+		}
+	}
+	for _, source := range sources {
+		const test = "func Test_%s(t *testing.T) { runDays(t, %[1]s(t), map[string]func(*world) recipe{%s}) }"
+		parts = append(parts, fmt.Sprintf(test, source, recipes[source]))
+	}
+	testPackage(t, map[string]string{"days_test.go": read(t, folder+"days_test.go"), file: strings.Join(parts, "\n")})
+}
+
+// declarations returns the block as top-level code. Of a whole file, it returns only the marked function.
+func (b writingBlock) declarations(t *testing.T) string {
+	t.Helper()
+	code := b.code(t)
+	switch {
+	case b.wrapper != "":
+		return "func " + b.wrapper + " {\n" + code + usesOfVariables(t, code) + "return\n}\n"
+	case mainPackage.MatchString(code):
+		_, rest, _ := strings.Cut(code, b.marker)
+		body, _, _ := strings.Cut(rest, "\n}\n")
+		return b.marker + body + "\n}\n"
+	}
+	return code
+}

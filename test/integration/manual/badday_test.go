@@ -1,0 +1,84 @@
+package manual_test
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// A writingBlock is a Go block of the manual that writes or invalidates.
+type writingBlock struct {
+	page, marker string   // the marker is a text that no other writing block of the page has
+	recipes      []string // the functions in testdata/badday that call the block
+	sources      []string // the functions there that start a source of rows
+	wrapper      string   // for a block of statements, the signature of the function around it
+}
+
+var (
+	onFiles     = []string{"folder"}
+	onPostgres  = []string{"postgreSQL"}
+	onDatabases = []string{"postgreSQL", "mariaDB"} // MariaDB needs a transaction
+)
+
+// writingBlocks is the table of TestBadDays and TestBadDaysOnDatabases.
+var writingBlocks = []writingBlock{
+	{"docs/tutorial.md", "func Rename(", []string{"tutorialRename"}, onFiles, ""},
+	{"docs/guide.md", "func rename(", []string{"guideRename"}, onPostgres, ""},
+	{"docs/after-commit.md", "func write(", []string{"nestedWrite"}, onDatabases, ""},
+	{"docs/after-commit.md", "func renameInTransaction(", []string{"sqlTransaction"}, onDatabases, ""},
+	{"docs/after-commit.md", "func save(", []string{"gormSave"}, onDatabases, ""},
+	{"docs/after-commit.md", "func moveTeam(", []string{"gormCondition"}, onDatabases, ""},
+	{"docs/recipes.md", "func erase(", []string{"erasure"}, onPostgres, ""},
+	{"docs/recipes.md", "config.Store =", []string{"storeRow", "removeRow"}, onPostgres, "setWriteThrough()"},
+	{"docs/recipes.md", "users.Update(", []string{"updateRow"}, onPostgres, "trimName(ctx context.Context) (err error)"},
+	{"docs/recipes.md", ".InvalidateTag(", []string{"tag"}, onFiles, "invalidateTenant(ctx context.Context) (err error)"},
+	{"docs/recipes.md", "greetings.Delete(", []string{"computedItem"}, onFiles, "deleteBoth(ctx context.Context) (err error)"},
+	{"docs/recipes.md", "func renew(", []string{"renewal"}, onFiles, ""},
+	{"docs/recipes.md", "func reload(", []string{"reloading"}, onFiles, ""},
+	{"docs/adopting.md", "users.Delete(", []string{"cacheAside"}, onFiles, "adopt(ctx context.Context) (err error)"},
+	{"docs/messages.md", "func announce(", []string{"announcement"}, onFiles, ""},
+
+	// These blocks are not the write path of a service.
+	{page: "README.md", marker: "func main("},               // its database is a local variable; TestPrograms runs it
+	{page: "docs/postgres.md", marker: "postgres.Install("}, // a migration; source/postgres tests the relay's faults
+}
+
+var writingCall = regexp.MustCompile(
+	`(\.(Set|SetMany|Update\w*|Touch|Del|Delete\w*|Invalidate\w*|Forget|Clear|Flush|Exec|ExecContext|Save|Create)|\bwrite|\bchanged)\(`)
+
+// writingCode returns the Go blocks of a page that write or invalidate, except for those that are tests.
+func writingCode(t *testing.T, page string) []string {
+	t.Helper()
+	return slices.DeleteFunc(matches("(?s)```go\n(.*?)```", read(t, page)), func(code string) bool {
+		writes := writingCall.MatchString(strings.ReplaceAll(code, "Header().Set(", ""))
+		return !writes || strings.Contains(code, "*testing.T")
+	})
+}
+
+func (b writingBlock) code(t *testing.T) string {
+	t.Helper()
+	found := slices.DeleteFunc(writingCode(t, b.page), func(code string) bool { return !strings.Contains(code, b.marker) })
+	if len(found) != 1 {
+		t.Fatalf("%s has %d writing blocks with %q, want one: correct writingBlocks", b.page, len(found), b.marker)
+	}
+	return found[0]
+}
+
+func TestBadDaysCoverEachWritingBlock(t *testing.T) {
+	t.Parallel()
+	covered := make(map[string]bool)
+	for _, block := range writingBlocks {
+		covered[block.code(t)] = true
+	}
+	for _, page := range files(t, ".md") {
+		if page != "README.md" && !strings.HasPrefix(page, "docs/") {
+			continue
+		}
+		for _, code := range writingCode(t, page) {
+			if !covered[code] {
+				t.Errorf("this block of %s writes or invalidates, so it needs a row in writingBlocks:\n%s", page, code)
+			}
+		}
+	}
+}

@@ -1,0 +1,160 @@
+// This file has the recipes without SQL, and the names that their blocks use.
+package badday
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
+)
+
+type (
+	Database struct{ Folder string }
+	Settings = User
+	UserID   struct {
+		Tenant string
+		Number int64
+	}
+)
+
+const reloadTopic = "reload"
+
+var (
+	database          Database
+	greetings, logins *nearcache.Cache[User]
+)
+
+func tenantTags(string) []string { return []string{"tenant:acme"} }
+
+func userFile() string { return filepath.Join(database.Folder, id+".txt") }
+
+func queryUser(context.Context, string) (User, error) {
+	name, err := os.ReadFile(userFile())
+	return User{Name: string(name)}, err
+}
+
+// folder keeps the user in a file, as the tutorial does.
+func folder(t *testing.T) func(*world) source {
+	database.Folder = t.TempDir()
+	rename := func(name string) error { return os.WriteFile(userFile(), []byte(name), 0o600) }
+	return func(w *world) source {
+		testutil.Check(w, rename(oldName))
+		return source{queryUser, rename}
+	}
+}
+
+// afterRename returns the recipe of a block that only invalidates, and leaves the commit to its caller.
+func (w *world) afterRename(p promise, block func(context.Context) error) recipe {
+	return recipe{want: "new", promise: p, run: func(ctx context.Context) error {
+		_ = w.commit(func() error { return w.rename("new") }) // the block also runs after an error
+		return block(ctx)
+	}}
+}
+
+// withoutCommit causes all faults before a block that has no commit to intercept.
+func (w *world) withoutCommit(block func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		w.reach(beforeCommit)
+		w.reach(afterCommit)
+		return block(ctx)
+	}
+}
+
+func tutorialRename(w *world) recipe {
+	w.openUsers()
+	return recipe{want: "new", run: w.withoutCommit(func(ctx context.Context) error {
+		return Rename(ctx, database, users, id, "new")
+	})}
+}
+
+func tag(w *world) recipe {
+	w.watch(must(nearcache.NewTagged(w.second, config, tenantTags)), "acme:42")
+	return w.afterRename(needsNoRepeat, invalidateTenant)
+}
+
+func cacheAside(w *world) recipe {
+	config.NoMarkers = true
+	w.watch(must(nearcache.New(w.second, config)), id)
+	return w.afterRename(needsNoRepeat, adopt)
+}
+
+func computedItem(w *world) recipe {
+	open := func(client *nearcache.Client, input *nearcache.Cache[User]) *nearcache.Cache[User] {
+		return must(nearcache.New(client, nearcache.Config[User]{
+			Name: "greetings", Prefix: "greeting:", TTL: time.Hour,
+			Load: func(ctx context.Context, id string) (User, error) { return input.Get(ctx, id) },
+		}))
+	}
+	input := w.openUsers()
+	greetings = open(client, users)
+	computed := open(w.second, input)
+	w.watch(computed, id)
+	w.invalidate = func(ctx context.Context) error { return errors.Join(input.Delete(ctx, id), computed.Delete(ctx, id)) }
+	return w.afterRename(repeatAfterOutage, deleteBoth)
+}
+
+func reloading(w *world) recipe {
+	w.openUsers()
+	return w.afterRename(repeatAfterError, func(ctx context.Context) error {
+		_, err := reload(ctx, id)
+		return err
+	})
+}
+
+// Only Redis holds a login. So a failed renewal must not delete it, and no renewal may undo another writer's change.
+func renewal(w *world) recipe {
+	config.Load, config.TTL = nil, time.Minute
+	second := w.openUsers()
+	logins = users
+	w.invalidate = func(ctx context.Context) error { return second.Set(ctx, id, must(w.load(ctx, id))) }
+	testutil.Check(w, logins.Set(w.Context(), id, User{Name: oldName}))
+	var err error
+	return recipe{
+		want: oldName,
+		run: w.withoutCommit(func(ctx context.Context) error {
+			err = renew(ctx, id)
+			return err
+		}),
+		finally: func() {
+			if err == nil {
+				time.Sleep(config.TTL)
+				w.wantCached(must(w.load(w.Context(), id)).Name)
+			}
+		},
+	}
+}
+
+func announcement(w *world) recipe {
+	second := w.openUsers()
+	w.watch(second, "current")
+	network := broadcast.NewNetwork(broadcast.NetworkOptions{})
+	newBus := func() *broadcast.Bus {
+		bus := must(broadcast.New(broadcast.Options{Transport: network.Transport()}))
+		w.Cleanup(func() { testutil.Check(w, bus.Close(context.Background())) })
+		return bus
+	}
+	var reloaded atomic.Value
+	must(newBus().Subscribe(w.Context(), reloadTopic, broadcast.Handler{
+		Message: func(ctx context.Context, _ broadcast.Message) error {
+			settings, err := second.Get(ctx, "current", nearcache.Fresh())
+			reloaded.Store(settings)
+			return err
+		},
+	}))
+	bus := newBus()
+	r := w.afterRename(repeatAfterError, func(ctx context.Context) error { return announce(ctx, users, bus) })
+	r.finally = func() {
+		if got, want := reloaded.Load(), must(w.load(w.Context(), id)); got != want {
+			w.Errorf("the subscriber has reloaded %v, want %v", got, want)
+		}
+	}
+	return r
+}

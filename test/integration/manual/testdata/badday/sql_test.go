@@ -1,0 +1,120 @@
+// This file has the recipes with SQL, and the names that their blocks use.
+package badday
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"gorm.io/gorm"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
+	"github.com/go-nearcache/nearcache/test/services/sqltest"
+)
+
+var (
+	db  *sql.DB
+	orm *gorm.DB
+)
+
+func postgreSQL(t *testing.T) func(*world) source { return tableOn(sqltest.StartPostgres(t)) }
+
+func mariaDB(t *testing.T) func(*world) source { return tableOn(sqltest.StartMariaDB(t)) }
+
+func tableOn(server sqltest.Server) func(*world) source {
+	return func(w *world) source {
+		db, orm = server.Open(w.T, w.commit)
+		_, direct := server.Open(w.T, nil)
+		testutil.Check(w, direct.Migrator().DropTable(&User{}))
+		testutil.Check(w, direct.Migrator().CreateTable(&User{}))
+		testutil.Check(w, direct.Create(&User{ID: 42, Name: oldName}).Error)
+		return source{
+			load: func(_ context.Context, id string) (user User, err error) {
+				err = direct.First(&user, "id = ?", id).Error
+				if errors.Is(err, gorm.ErrRecordNotFound) {
+					err = nearcache.ErrNotFound
+				}
+				return user, err
+			},
+			rename: func(name string) error { return direct.Model(&User{ID: 42}).Update("name", name).Error },
+		}
+	}
+}
+
+// commitAndDelete returns the recipe of a block that leaves a pending deletion to the node.
+func (w *world) commitAndDelete(want string, block func(context.Context) error) recipe {
+	w.openUsers()
+	return recipe{run: block, want: want, promise: hidesOutage}
+}
+
+func guideRename(w *world) recipe {
+	return w.commitAndDelete("new", func(ctx context.Context) error { return rename(ctx, id, "new") })
+}
+
+func sqlTransaction(w *world) recipe {
+	return w.commitAndDelete("new", func(ctx context.Context) error { return renameInTransaction(ctx, id, "new") })
+}
+
+func gormSave(w *world) recipe {
+	config.Load, config.NotFound = nearcache.LoadKeyed(load), gorm.ErrRecordNotFound
+	return w.commitAndDelete("new", func(ctx context.Context) error { return save(ctx, &User{ID: 42, Name: "new"}) })
+}
+
+func gormCondition(w *world) recipe {
+	return w.commitAndDelete(oldName+"/7", func(ctx context.Context) error { return moveTeam(ctx, 0, 7) })
+}
+
+// The inner write invalidates before the commit, so the outer write must repeat its key.
+func nestedWrite(w *world) recipe {
+	inner := func(tx *gorm.DB) error {
+		return write(tx.Statement.Context, func(ctx context.Context) error {
+			return errors.Join(tx.Save(&User{ID: 42, Name: "new"}).Error, changed(ctx, userKey(42)))
+		})
+	}
+	return w.commitAndDelete("new", func(ctx context.Context) error {
+		return write(ctx, func(ctx context.Context) error { return orm.WithContext(ctx).Transaction(inner) })
+	})
+}
+
+func erasure(w *world) recipe {
+	config.FailSafe.MaxAge = time.Hour
+	w.openUsers()
+	return recipe{want: absent, promise: repeatAfterError, run: func(ctx context.Context) error { return erase(ctx, id) }}
+}
+
+func storeRow(w *world) recipe {
+	setWriteThrough()
+	second := w.openUsers()
+	return recipe{
+		want: "new",
+		run:  func(ctx context.Context) error { return users.Set(ctx, id, User{Name: "new"}) },
+		finally: func() {
+			if err := users.Set(w.Context(), "43", User{Name: "nobody"}); !errors.Is(err, nearcache.ErrNotFound) {
+				w.Errorf("Set of a missing user returned %v", err)
+			}
+			if got := w.describe(second.Get(w.Context(), "43")); got != absent {
+				w.Errorf("a missing user is cached as %q", got)
+			}
+		},
+	}
+}
+
+func removeRow(w *world) recipe {
+	setWriteThrough()
+	w.openUsers()
+	return recipe{want: absent, run: func(ctx context.Context) error { return users.Delete(ctx, id) }}
+}
+
+func updateRow(w *world) recipe {
+	setWriteThrough()
+	w.openUsers()
+	return recipe{want: "old", run: trimName}
+}
