@@ -158,7 +158,7 @@ func TestMaxConcurrentLoadsLimitsHangingRefreshes(t *testing.T) {
 			Check(t, errorOf(n.Get(within(t, 100*ms), key)))
 		}
 		time.Sleep(3 * time.Second)
-		n.slow.wantRunning(t, 4)
+		n.slow.wantRunning(t, 3) // the fourth slot is left to readers
 	})
 }
 
