@@ -34,7 +34,7 @@ type acknowledger struct {
 	timer   *time.Timer // fires when the current batch is due
 	count   int         // deliveries since the last acknowledgement
 	tag     uint64      // the delivery tag of the latest delivery
-	before  uint64      // the previous delivery's tag; marker messages are acknowledged apart, so not always tag-1
+	before  uint64      // the previous delivery's tag; not tag-1 after a marker or a plain message
 }
 
 func newAcknowledger(channel *amqp.Channel) *acknowledger {

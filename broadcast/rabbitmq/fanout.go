@@ -36,7 +36,7 @@ type fanout struct {
 	queue  string          // the name of the node's queue; empty if the node has none
 	quorum bool            // the node's queue is a quorum queue
 	bound  map[string]bool // the exchanges to which the queue is known to be bound
-	// last is the message ID of the latest delivery, which stays unacknowledged at the head of the queue. After a
+	// last is the message ID of the latest frame, which stays unacknowledged at the head of the queue. After a
 	// reconnect, missing holds that ID until the broker redelivers the message. A queue drops its oldest messages
 	// first, so the redelivery proves that nothing was lost.
 	last, missing string

@@ -207,11 +207,14 @@ func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 				return s.ended(closes)
 			}
 			quiet.Reset(markTimeout)
-			if d.Type == markType {
+			switch {
+			case d.Type == markType:
 				s.takeMark(d)
-			} else {
+			case isBusID(d.MessageId):
 				s.take(d)
 				acks.add(d)
+			default:
+				s.takePlain(d)
 			}
 			if s.waiting--; s.waiting == 0 {
 				s.caughtUp()
@@ -272,7 +275,7 @@ func (s *session) ended(closes <-chan *amqp.Error) error {
 	return lossOf(closes)
 }
 
-// take passes one delivery to its topic's listener, and records its message ID. After a reconnect, the redelivery of
+// take passes one frame to its topic's listener, and records its message ID. After a reconnect, the redelivery of
 // that ID proves that the queue has dropped nothing.
 func (s *session) take(d amqp.Delivery) {
 	if s.last = d.MessageId; s.last == s.missing {
@@ -286,6 +289,16 @@ func (s *session) take(d amqp.Delivery) {
 		l.cameBack(number)
 	}
 	l.Frame(d.Body)
+}
+
+// takePlain passes another program's message to its topic's listener. It acknowledges that message at once, so that
+// the latest frame remains the unacknowledged delivery.
+func (s *session) takePlain(d amqp.Delivery) {
+	s.last = cmp.Or(s.last, noProof)
+	if l := s.listener(d.Exchange); l != nil {
+		l.Frame(d.Body)
+	}
+	_ = d.Ack(false) // an error means a lost connection, which deliver notices
 }
 
 // takeMark handles a marker message: that of a Fence call, an endMark or a probe. Markers are transient and do not

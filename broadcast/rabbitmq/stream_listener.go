@@ -35,9 +35,10 @@ type streamListener struct {
 
 	// Only the goroutine of run uses these fields.
 	lossy    bool   // messages may have been lost, and the next delivery must tell the receiver
-	placed   bool   // position and identity are set, so a new consumer can resume there
+	placed   bool   // the fields below are set, so a new consumer can resume
 	position int64  // the offset of the last message read
-	identity string // the ID of the last message read; another ID at its offset reveals a recreated stream
+	anchor   int64  // the offset of the last frame or marker read; only plain messages follow up to position
+	identity string // the ID of the message at anchor; another ID at that offset reveals a recreated stream
 }
 
 // run reads the stream until the listener is closed.
@@ -85,7 +86,7 @@ func (l *streamListener) read(up func()) error {
 	return l.deliver(channel, deliveries, mark, sent, up)
 }
 
-// consume starts a consumer at the last message read, so that take can check that the stream still has that message.
+// consume starts a consumer at the anchor, so that take can check that the stream still has that message.
 // Without a known offset, it starts at the end of the stream.
 func (l *streamListener) consume(channel *amqp.Channel) (<-chan amqp.Delivery, error) {
 	if err := channel.Qos(prefetch, 0, false); err != nil {
@@ -93,7 +94,7 @@ func (l *streamListener) consume(channel *amqp.Channel) (<-chan amqp.Delivery, e
 	}
 	arguments := amqp.Table{streamOffset: "next"}
 	if l.placed {
-		arguments[streamOffset] = l.position
+		arguments[streamOffset] = l.anchor
 	}
 	const autoAck, exclusive, noLocal, noWait = false, false, false, false
 	deliveries, err := channel.Consume(l.transport.exchange(l.topic), "", autoAck, exclusive, noLocal, noWait, arguments)
@@ -173,21 +174,28 @@ func (l *streamListener) displace() {
 }
 
 // take passes one delivery to the receiver, and reports skipped offsets as a loss. The first delivery of a resumed
-// consumer must repeat the last message read; otherwise messages were lost.
+// consumer must repeat the message at the anchor; otherwise messages were lost.
 func (l *streamListener) take(d amqp.Delivery, first bool) error {
 	offset, ok := d.Headers[streamOffset].(int64)
 	if !ok {
 		return fmt.Errorf("%w: %w", broadcast.ErrRejected, errNoOffset)
 	}
+	plain := !isBusID(d.MessageId)
 	if l.placed {
+		reread := offset <= l.position
 		switch {
-		case first && offset == l.position && d.MessageId == l.identity:
+		case first && offset == l.anchor && d.MessageId == l.identity && !plain:
 			return nil
-		case first, offset > l.position+1+ownEntries:
+		case !first && reread && plain:
+			return nil
+		case first, reread, offset > l.position+1+ownEntries:
 			l.lossy = true
 		}
 	}
-	l.placed, l.position, l.identity = true, offset, d.MessageId
+	l.placed, l.position = true, offset
+	if first || !plain { // a plain message serves as the anchor only until the consumer's marker arrives
+		l.anchor, l.identity = offset, d.MessageId
+	}
 	if l.lossy {
 		l.lossy = false
 		if started, _ := l.Status(); started {
