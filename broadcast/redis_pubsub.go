@@ -105,8 +105,10 @@ func (t *redisPubSub) Send(ctx context.Context, frame Frame) error {
 	if err != nil {
 		return err
 	}
-	// Check the server's role. A replica also accepts the message, but delivers it only to its own subscribers.
-	err = server.Client().Do(conn.FromPrimary(ctx), t.router.builder.Arbitrary(verb).Args(channel, data).Build()).Error()
+	err = server.sendPaced(frame, func() error {
+		// Check the server's role. A replica also accepts the message, but delivers it only to its own subscribers.
+		return server.Client().Do(conn.FromPrimary(ctx), t.router.builder.Arbitrary(verb).Args(channel, data).Build()).Error()
+	})
 	t.router.observe(server, err)
 	return t.published(frame, err)
 }

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -55,6 +56,8 @@ type redisServer struct {
 	node   tracking.Node
 	ctx    context.Context // canceled when the router stops using the server, which closes the connections
 	retire context.CancelCauseFunc
+
+	dialFailedAt atomic.Pointer[time.Time] // when a frame last failed to connect: see sendPaced
 }
 
 // newRouter discovers the topology, and checks that Redis accepts the connection options. ctx limits only these steps,

@@ -163,7 +163,7 @@ func (t *redisStreams) Send(ctx context.Context, frame Frame) error {
 	default:
 		command = add.Minid().Almost().Threshold(from).Id("*").FieldValue().FieldValue(streamField, data).Build()
 	}
-	id, err := t.client.Do(ctx, command).ToString()
+	id, err := t.add(ctx, frame, command)
 	if err != nil {
 		return t.published(frame, err)
 	}
@@ -176,6 +176,19 @@ func (t *redisStreams) Send(ctx context.Context, frame Frame) error {
 		kept.added(id, len(frame.Data))
 	}
 	return nil
+}
+
+// add sends the XADD command of a frame, and returns the ID of the new entry.
+func (t *redisStreams) add(ctx context.Context, frame Frame, command rueidis.Completed) (id string, err error) {
+	server, err := t.router.owner(t.slot)
+	if err != nil {
+		return "", err
+	}
+	err = server.sendPaced(frame, func() (err error) {
+		id, err = t.client.Do(ctx, command).ToString()
+		return err
+	})
+	return id, err
 }
 
 func (t *redisStreams) retention(topic string) *retention {
