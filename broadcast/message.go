@@ -109,7 +109,8 @@ const (
 	// OriginLost means that an origin stopped sending without closing its bus, so its last messages may be missing. It
 	// is reported only if the transport can lose messages silently, or if the connection was down.
 	OriginLost
-	// Unreadable means that a frame was corrupted, or written by a newer version of this library.
+	// Unreadable means that a frame was corrupted, or written by a newer version of this library. It also reports a
+	// payload that a [Topic] cannot decode.
 	Unreadable
 	// Resumed closes a Reconnect gap on a transport with replay. All messages from the outage have been delivered, so
 	// no flush is needed.

@@ -42,7 +42,7 @@ func (r *receiver) dispatchPlain(payload []byte) (wanted bool) {
 	}
 	if wanted && tooLarge {
 		r.bus.counters.refused(errCorrupted)
-		r.bus.counters.gaps[Unreadable].Add(1)
+		r.bus.countGap(r.topic, Unreadable)
 	}
 	return wanted
 }

@@ -319,7 +319,7 @@ func (r *receiver) Gap(gap Gap) {
 		r.flushed = r.upSince
 	}
 	gap.Topic = r.topic
-	r.bus.counters.gaps[gap.Reason].Add(1)
+	r.bus.countGap(r.topic, gap.Reason)
 	for _, s := range r.subscriptions {
 		s.live.Store(!gap.Open)
 		s.queue.pushState(gap)
@@ -329,7 +329,7 @@ func (r *receiver) Gap(gap Gap) {
 // report queues a gap that the receiver has detected for the subscriptions, in order with the messages.
 func (r *receiver) report(gap Gap) {
 	gap.Topic = r.topic
-	r.bus.counters.gaps[gap.Reason].Add(1)
+	r.bus.countGap(r.topic, gap.Reason)
 	own := gap.Origin == r.bus.options.Origin
 	for _, s := range r.subscriptions {
 		if !own || s.receiveOwn {
@@ -352,7 +352,7 @@ func (r *receiver) dispatch(from *incarnation, m Message) {
 func (r *receiver) push(s *Subscription, m Message) {
 	switch s.queue.pushMessage(m) {
 	case overflowed:
-		r.bus.counters.gaps[Overflow].Add(1)
+		r.bus.countGap(r.topic, Overflow)
 		fallthrough
 	case dropped:
 		r.bus.counters.overflowed.Add(1)

@@ -1,6 +1,7 @@
 package broadcast
 
 import (
+	"context"
 	"errors"
 	"sync/atomic"
 )
@@ -20,7 +21,9 @@ type Stats struct {
 	Duplicates    uint64 // messages dropped because they arrived twice, or after their loss was reported
 	Overflowed    uint64 // messages dropped because a subscription's queue was full
 	Refused       Refused
-	Gaps          map[Reason]uint64 // gaps by reason, counted once per topic; every reason is present
+	// Gaps has an entry for every reason. A gap counts once for its topic. An overflow, or a payload that a [Topic]
+	// cannot decode, counts once for each subscription that it affects.
+	Gaps map[Reason]uint64
 }
 
 // Refused counts the incoming frames that the bus discarded, by reason.
@@ -42,6 +45,12 @@ type counters struct {
 func (c *counters) refused(err error) {
 	kind, _ := errors.AsType[refusal](err)
 	c.refusals[kind].Add(1)
+}
+
+// countGap counts a gap in Stats and in the metrics.
+func (b *Bus) countGap(topic string, reason Reason) {
+	b.counters.gaps[reason].Add(1)
+	b.telemetry.Load().CountGap(context.Background(), b.destination(topic), reason.String())
 }
 
 // Stats returns the current counters of the bus.

@@ -105,6 +105,7 @@ func (t *Topic[T]) Subscribe(
 		Message: func(ctx context.Context, m Message) error {
 			value, err := t.options.Codec.Decode(m.Payload)
 			if err != nil {
+				t.bus.countGap(m.Topic, Unreadable)
 				if handler.Gap != nil {
 					handler.Gap(ctx, Gap{Reason: Unreadable, Topic: m.Topic, Origin: m.Origin, From: m.Seq, To: m.Seq})
 				}

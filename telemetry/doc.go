@@ -81,6 +81,7 @@
 //	nearcache.bus.headers.dropped        counter {header}
 //	messaging.process.duration           histogram s
 //	messaging.client.operation.duration  histogram s              the same, and messaging.operation.type=send
+//	nearcache.bus.gaps                   counter {gap}            messaging.system, messaging.destination.name, nearcache.reason
 //
 // # Spans
 //

@@ -88,6 +88,7 @@ type instruments struct {
 	operationDuration metric.Float64Histogram
 	sentMessages      metric.Int64Counter
 	droppedHeaders    metric.Int64Counter
+	busGaps           metric.Int64Counter
 	consumedMessages  metric.Int64Counter
 	publishDuration   metric.Float64Histogram
 	processDuration   metric.Float64Histogram
@@ -185,6 +186,8 @@ func (i *instruments) create(meter metric.Meter) error {
 		messagingconv.ClientSentMessages{}.Description())
 	i.droppedHeaders = m.counter("nearcache.bus.headers.dropped", "{header}",
 		"Trace headers that were left out because they did not fit their message.")
+	i.busGaps = m.counter("nearcache.bus.gaps", "{gap}",
+		"Reports to a topic's subscribers that they may have missed messages.")
 	i.consumedMessages = m.counter(
 		messagingconv.ClientConsumedMessages{}.Name(), messagingconv.ClientConsumedMessages{}.Unit(),
 		messagingconv.ClientConsumedMessages{}.Description())

@@ -129,6 +129,19 @@ func (p Process) End(err error) {
 	p.end(err, classify)
 }
 
+// CountGap counts a gap of a topic in nearcache.bus.gaps. reason is the name of a broadcast.Reason.
+func (t *Telemetry) CountGap(ctx context.Context, from Destination, reason string) {
+	if !t.instruments.busGaps.Enabled(ctx) {
+		return
+	}
+	t.instruments.busGaps.Add(ctx, 1, measuredWith([]attribute.KeyValue{
+		t.nameAttr,
+		semconv.MessagingSystemKey.String(from.System),
+		semconv.MessagingDestinationName(from.Topic),
+		reasonKey.String(reason),
+	}))
+}
+
 func (o *operation) setMessage(id string, size int) {
 	o.set(semconv.MessagingMessageID(id), semconv.MessagingMessageBodySize(size))
 }

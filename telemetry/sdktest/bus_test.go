@@ -176,3 +176,34 @@ func TestLostBusShowsInTheLinkSeries(t *testing.T) {
 		want(0, 1)
 	})
 }
+
+func TestGapsOfACustomTopicAreCounted(t *testing.T) {
+	onBus(t, func(t *testing.T, b busTest) {
+		numbers, err := broadcast.NewTopic(b.bus, broadcast.TopicOptions[int]{Name: "topic"})
+		check(t, err)
+		stuck := broadcast.TopicHandler[int]{Value: func(ctx context.Context, _ int, _ broadcast.Message) error {
+			<-ctx.Done()
+			return nil
+		}}
+		_, err = numbers.Subscribe(t.Context(), stuck, broadcast.ReceiveOwn(), broadcast.QueueLimit(1, 0))
+		check(t, err)
+		flushes := b.value("nearcache.flushes")
+		for _, payload := range []string{"no number", "1", "2", "3"} {
+			check(t, b.bus.Publish(t.Context(), broadcast.Message{Topic: "topic", Payload: []byte(payload)}))
+			synctest.Wait()
+		}
+		if got := b.value("nearcache.flushes"); got != flushes {
+			t.Errorf("a custom topic's gaps changed the cache's flushes from %v to %v", flushes, got)
+		}
+		if got := b.bus.Stats().Gaps[broadcast.Unreadable]; got != 1 {
+			t.Errorf("Stats has %d unreadable gaps, want 1", got)
+		}
+		b.network.Disconnect()
+		b.network.Connect()
+		for reason, want := range map[string]float64{"unreadable": 1, "overflow": 1, "reconnect": 2} {
+			if got := b.value("nearcache.bus.gaps", "messaging.destination.name=topic", "nearcache.reason="+reason); got != want {
+				t.Errorf("%v gaps have the reason %s, want %v", got, reason, want)
+			}
+		}
+	})
+}
