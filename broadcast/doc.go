@@ -14,36 +14,20 @@
 //	bus, err := broadcast.New(broadcast.Options{Transport: transport})
 //	defer bus.Close(ctx)
 //
-// To reload a configuration, let messages and gaps only signal one goroutine. One disconnect can report a gap for each
-// publisher, so a handler that reloads would do so many times.
+// A [Reloader] keeps a value, such as a configuration, up to date on every node:
 //
-//	pending := make(chan struct{}, 1)
-//	signal := func() {
-//		select {
-//		case pending <- struct{}{}:
-//		default: // the pending reload will also see this change
-//		}
-//	}
-//	_, err = bus.Subscribe(ctx, "reload", broadcast.Handler{
-//		Message: func(context.Context, broadcast.Message) error {
-//			signal()
-//			return nil
-//		},
-//		Gap: func(_ context.Context, gap broadcast.Gap) {
-//			if gap.MustFlush() {
-//				signal()
-//			}
-//		},
-//	}, broadcast.ReceiveOwn())
-//
-// That goroutine must read caches and mirrors with nearcache.Fresh, because a message can overtake the invalidation of
-// an earlier write. If the reload fails, it keeps the old state and tries again. The package's example has that code.
+//	settings, err := broadcast.NewReloader(ctx, bus, broadcast.ReloaderOptions[Settings]{
+//		Topic: "settings",
+//		Load:  loadSettings, // reads the database's primary
+//	})
+//	limit := settings.Value().RateLimit
 //
 // Any node publishes after its write:
 //
-//	err = bus.Publish(ctx, broadcast.Message{Topic: "reload"})
+//	err = bus.Publish(ctx, broadcast.Message{Topic: "settings"})
 //
-// A bus receives its own messages only with [ReceiveOwn]. [NewTopic] adds typed values. The guide is
+// For other events, use [Bus.Subscribe], or [NewTopic] for typed values. A subscription gets its own bus's messages
+// only with [ReceiveOwn], and those of programs without a bus only with [ReceivePlain]. The guide is
 // https://github.com/go-nearcache/nearcache/blob/main/docs/messages.md.
 //
 // # Guarantees
@@ -106,8 +90,9 @@
 //
 // # Cost of a topic
 //
-// By default, a bus sends a heartbeat every 1 to 16 s on each topic that it uses. It also keeps a sequence number for
-// each topic until Close. So put user IDs in the payload, not in the topic.
+// By default, a bus sends a heartbeat every 1 to 16 s on each topic that it uses. A subscribed topic costs about
+// 20 KB and three goroutines on Redis Pub/Sub, and 2 KB remain until the bus is closed. So put user IDs in the payload,
+// not in the topic.
 //
 // # How losses are detected
 //

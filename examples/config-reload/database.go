@@ -18,7 +18,7 @@ type database struct {
 	settings Settings
 }
 
-func (d *database) load(context.Context, string) (Settings, error) {
+func (d *database) load(context.Context) (Settings, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.settings, nil

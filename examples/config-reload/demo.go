@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -26,7 +25,6 @@ func run(ctx context.Context, out io.Writer, transport, address string) (err err
 		return err
 	}
 	db := &database{settings: Settings{Version: 1, RateLimit: 100}}
-	prefix := "config-reload:" + rand.Text() + ":" // each run has a new database, so it needs its own keys
 	var nodes []*node
 	var wires []*wire
 	defer func() {
@@ -42,12 +40,12 @@ func run(ctx context.Context, out io.Writer, transport, address string) (err err
 			return err
 		}
 		name := fmt.Sprintf("node-%d", len(nodes))
-		n, err := openNode(ctx, nodeOptions{name: name, redis: redis, prefix: prefix, transport: t, load: db.load})
+		n, err := openNode(ctx, nodeOptions{name: name, transport: t, load: w.loadFrom(db)})
 		if err != nil {
 			return err
 		}
 		nodes, wires = append(nodes, n), append(wires, w)
-		return nil
+		return n.serveRollCall(ctx)
 	}
 
 	fmt.Fprintf(out, "%s, Redis at %s\n", transport, server.Redis.InitAddress[0])
@@ -56,8 +54,9 @@ func run(ctx context.Context, out io.Writer, transport, address string) (err err
 			return err
 		}
 	}
-	fmt.Fprintf(out, "three nodes begin with version %d\n", nodes[0].settings.Load().Version)
+	fmt.Fprintf(out, "three nodes begin with version %d\n", nodes[0].settings.Value().Version)
 
+	time.Sleep(time.Second) // each node reloads once it has subscribed, and reloads are a second apart
 	began := time.Now()
 	now := db.commit(func(s *Settings) { s.RateLimit = 50 })
 	if err := nodes[0].announce(ctx); err != nil {
@@ -82,7 +81,7 @@ func run(ctx context.Context, out io.Writer, transport, address string) (err err
 		return err
 	}
 	fmt.Fprintf(out, "node-2 is cut off; node-1 announces maintenance: node-2 is at version %d, the others at %d\n",
-		nodes[2].settings.Load().Version, now.Version)
+		nodes[2].settings.Value().Version, now.Version)
 	wires[2].mend()
 	began = time.Now()
 	if err := awaitSettings(ctx, nodes, now); err != nil {
@@ -99,9 +98,9 @@ func run(ctx context.Context, out io.Writer, transport, address string) (err err
 	fmt.Fprintf(out, "node-3 starts, and has version %d\n\n", now.Version)
 
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "node\tversion\treads of the settings")
+	fmt.Fprintln(table, "node\tversion\trate limit")
 	for _, n := range nodes {
-		fmt.Fprintf(table, "%s\t%d\t%d\n", n.bus.Origin(), n.settings.Load().Version, n.reloads.Load())
+		fmt.Fprintf(table, "%s\t%d\t%d\n", n.bus.Origin(), n.settings.Value().Version, n.settings.Value().RateLimit)
 	}
 	return table.Flush()
 }
@@ -121,8 +120,8 @@ func await(ctx context.Context, condition func() bool) error {
 
 func awaitSettings(ctx context.Context, nodes []*node, want Settings) error {
 	for _, n := range nodes {
-		if err := await(ctx, func() bool { return *n.settings.Load() == want }); err != nil {
-			return fmt.Errorf("%s has %+v instead of %+v: %w", n.bus.Origin(), *n.settings.Load(), want, err)
+		if err := await(ctx, func() bool { return n.settings.Value() == want }); err != nil {
+			return fmt.Errorf("%s has %+v instead of %+v: %w", n.bus.Origin(), n.settings.Value(), want, err)
 		}
 	}
 	return nil

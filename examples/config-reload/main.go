@@ -1,11 +1,11 @@
-// Command config-reload shows nodes that follow a configuration. A node commits a change, invalidates the cached
-// settings, and publishes "reload". A node that was cut off learns that it may have missed a message, and reloads too.
+// Command config-reload shows nodes that follow a configuration. A node commits a change, and publishes "reload".
+// A node that was cut off learns that it may have missed a message, and reloads too.
 //
 //	go run ./config-reload                      over Redis Pub/Sub
 //	go run ./config-reload -transport streams   or sharded
 //
 // It connects to REDIS_ADDR (host:port or a URL), or to a Redis on 127.0.0.1:6379.
-// Copy reloader.go into your service, and adapt node.go.
+// Adapt node.go for your service.
 // The exit code is 0 if all nodes end with the stored version.
 package main
 

@@ -4,103 +4,62 @@ import (
 	"context"
 	"errors"
 	"strconv"
-	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/redis/rueidis"
-
-	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 )
 
 const (
-	settingsKey   = "current"
+	reloadTopic   = "reload"
 	rollCallTopic = "settings-roll-call"
 )
 
 type nodeOptions struct {
 	name      string
-	redis     rueidis.ClientOption
-	prefix    string // of the cache's keys
 	transport broadcast.Transport
-	load      func(ctx context.Context, key string) (Settings, error)
+	load      func(context.Context) (Settings, error) // reads the database's primary
 }
 
 // A node follows the settings. Each process of a service has one.
 type node struct {
-	bus    *broadcast.Bus
-	client *nearcache.Client
-	cache  *nearcache.Cache[Settings]
-
-	settings atomic.Pointer[Settings] // what request handlers read
-	reloads  atomic.Int64             // attempts, including the first load
-
-	stopReloading context.CancelFunc
-	reloading     sync.WaitGroup
+	bus      *broadcast.Bus
+	settings *broadcast.Reloader[Settings] // request handlers call its Value
 }
 
-// openNode returns a node that has loaded the settings.
+// openNode returns a node that has loaded the settings. It does not wait for the broker.
 func openNode(ctx context.Context, options nodeOptions) (*node, error) {
 	bus, err := broadcast.New(broadcast.Options{Transport: options.transport, Origin: options.name})
 	if err != nil {
 		return nil, errors.Join(err, options.transport.Close(ctx))
 	}
-	client, err := nearcache.Open(ctx, nearcache.Options{Redis: options.redis, Prefixes: []string{options.prefix}})
+	settings, err := broadcast.NewReloader(ctx, bus, broadcast.ReloaderOptions[Settings]{
+		Topic: reloadTopic,
+		Load:  options.load,
+	})
 	if err != nil {
 		return nil, errors.Join(err, bus.Close(ctx))
 	}
-	lifetime, stop := context.WithCancel(context.Background())
-	n := &node{bus: bus, client: client, stopReloading: stop}
-
-	config := nearcache.Config[Settings]{Name: "settings", Prefix: options.prefix, Load: options.load}
-	if n.cache, err = nearcache.New(client, config); err != nil {
-		return nil, errors.Join(err, n.close())
-	}
-	r, err := newReloader(ctx, bus, n.reload)
-	if err != nil {
-		return nil, errors.Join(err, n.close())
-	}
-	n.reloading.Go(func() { r.run(lifetime) })
-
-	_, err = bus.Subscribe(ctx, rollCallTopic, broadcast.Handler{Message: n.answerRollCall}, broadcast.ReceiveOwn())
-	if err != nil {
-		return nil, errors.Join(err, n.close())
-	}
-	return n, nil
+	return &node{bus: bus, settings: settings}, nil
 }
 
-// reload keeps the old settings if it fails.
-func (n *node) reload(ctx context.Context) error {
-	n.reloads.Add(1)
-	// The message can overtake the invalidation. Without Fresh, L1 would then answer with the old settings.
-	settings, err := n.cache.Get(ctx, settingsKey, nearcache.Fresh())
-	if err != nil {
-		return err
-	}
-	n.settings.Store(&settings)
-	return nil
-}
-
-// announce makes all nodes reload. Call it after the commit, and again if it fails.
+// announce makes all nodes reload. Call it after the commit. If it fails, the nodes' next poll finds the change.
 func (n *node) announce(ctx context.Context) error {
-	if err := n.cache.Delete(ctx, settingsKey); err != nil {
-		return err
-	}
 	return n.bus.Publish(ctx, broadcast.Message{Topic: reloadTopic})
 }
 
-func (n *node) answerRollCall(ctx context.Context, request broadcast.Message) error {
-	version := strconv.AppendInt(nil, n.settings.Load().Version, 10)
-	return n.bus.Reply(ctx, request, broadcast.Message{Payload: version})
+// serveRollCall answers requests for the node's version. It waits for the broker.
+func (n *node) serveRollCall(ctx context.Context) error {
+	answer := func(ctx context.Context, request broadcast.Message) error {
+		version := strconv.AppendInt(nil, n.settings.Value().Version, 10)
+		return n.bus.Reply(ctx, request, broadcast.Message{Payload: version})
+	}
+	_, err := n.bus.Subscribe(ctx, rollCallTopic, broadcast.Handler{Message: answer}, broadcast.ReceiveOwn())
+	return err
 }
 
-// close stops the reloader and the handlers before the client that they use.
+// close also ends the reloader.
 func (n *node) close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	n.stopReloading()
-	n.reloading.Wait()
-	busErr := n.bus.Close(ctx)
-	return errors.Join(busErr, n.client.Close(ctx))
+	return n.bus.Close(ctx)
 }

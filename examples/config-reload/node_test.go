@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -16,22 +15,19 @@ import (
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
-// A fleet has an in-memory Redis and broker, for tests in virtual time.
+// A fleet has an in-memory broker, for tests in virtual time.
 type fleet struct {
 	t       *testing.T
 	db      database
-	redis   *nearcachetest.Redis
 	network *broadcast.Network
 }
 
 func newFleet(t *testing.T) *fleet {
-	return &fleet{t: t, redis: nearcachetest.NewRedis(t), network: broadcast.NewNetwork(broadcast.NetworkOptions{})}
+	return &fleet{t: t, network: broadcast.NewNetwork(broadcast.NetworkOptions{})}
 }
 
 func (f *fleet) options(name string) nodeOptions {
-	return nodeOptions{
-		name: name, redis: f.redis.Option(), prefix: "settings:", transport: f.network.Transport(), load: f.db.load,
-	}
+	return nodeOptions{name: name, transport: f.network.Transport(), load: f.db.load}
 }
 
 func (f *fleet) open(options nodeOptions) *node {
@@ -50,58 +46,45 @@ func (f *fleet) change(writer *node) {
 func wantVersion(t *testing.T, n *node, want int64) {
 	t.Helper()
 	synctest.Wait()
-	if got := n.settings.Load().Version; got != want {
+	if got := n.settings.Value().Version; got != want {
 		t.Errorf("%s has version %d, want %d", n.bus.Origin(), got, want)
 	}
 }
 
+// A Load that reads a cache needs Fresh, as docs/messages.md says.
 func TestMessageOvertakesInvalidation(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		f, faults := newFleet(t), nearcachetest.NewFaults(t)
-		writer, options := f.open(f.options("writer")), f.options("reader")
-
-		// Only NewClient connects Faults to the in-memory Redis, so this node is assembled here.
-		options.redis.DialCtxFn = faults.Dial
-		client := f.redis.NewClient(t, nearcache.Options{Redis: options.redis, Prefixes: []string{options.prefix}})
-		config := nearcache.Config[Settings]{Name: "settings", Prefix: options.prefix, Load: options.load}
-		cache, err := nearcache.New(client, config)
-		testutil.Check(t, err)
-		reader := &node{bus: openBus(t, options.transport), cache: cache}
-		startReloader(t, reader.bus, reader.reload)
+		f, redis, faults := newFleet(t), nearcachetest.NewRedis(t), nearcachetest.NewFaults(t)
+		newCache := func(options nearcache.Options) *nearcache.Cache[Settings] {
+			options.Prefixes = []string{"settings:"}
+			cache, err := nearcache.New(redis.NewClient(t, options), nearcache.Config[Settings]{
+				Name: "settings", Prefix: "settings:",
+				Load: func(ctx context.Context, _ string) (Settings, error) { return f.db.load(ctx) },
+			})
+			testutil.Check(t, err)
+			return cache
+		}
+		faulty := redis.Option()
+		faulty.DialCtxFn = faults.Dial
+		writersCache, readersCache := newCache(nearcache.Options{}), newCache(nearcache.Options{Redis: faulty})
+		options := f.options("reader")
+		options.load = func(ctx context.Context) (Settings, error) {
+			return readersCache.Get(ctx, "current", nearcache.Fresh())
+		}
+		writer, reader := f.open(f.options("writer")), f.open(options)
+		time.Sleep(2 * time.Second) // the reloads of the start are over
 
 		faults.Stall(nearcachetest.Links, nearcachetest.ToClient)
-		f.change(writer)
-		if old, err := cache.Get(t.Context(), settingsKey); err != nil || old.Version != 0 {
+		f.db.commit(func(s *Settings) { s.RateLimit++ })
+		testutil.Check(t, writersCache.Delete(t.Context(), "current"))
+		testutil.Check(t, writer.announce(t.Context()))
+		synctest.Wait()
+		if old, err := readersCache.Get(t.Context(), "current"); err != nil || old.Version != 0 {
 			t.Fatalf("the invalidation was not delayed: L1 has %+v, %v", old, err)
 		}
 		faults.Heal()
 		wantVersion(t, reader, 1)
 		wantVersion(t, writer, 1)
-	})
-}
-
-func TestFailedReloadKeepsTheSettingsAndIsRetried(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
-		f := newFleet(t)
-		var down atomic.Bool
-		options := f.options("node")
-		options.load = func(ctx context.Context, key string) (Settings, error) {
-			if down.Load() {
-				return Settings{}, errors.New("the database is down")
-			}
-			return f.db.load(ctx, key)
-		}
-		n := f.open(options)
-		f.change(n)
-
-		down.Store(true)
-		f.change(n)
-		time.Sleep(3 * reloadPause)
-		wantVersion(t, n, 1)
-
-		down.Store(false)
-		time.Sleep(reloadPause)
-		wantVersion(t, n, 2)
 	})
 }
 
@@ -111,13 +94,18 @@ func TestThirtyPublishersDuringOneDisconnect(t *testing.T) {
 		options := f.options("reader")
 		link := &cuttable{Transport: options.transport}
 		options.transport = link
+		var loads atomic.Int64
+		options.load = func(ctx context.Context) (Settings, error) {
+			loads.Add(1)
+			return f.db.load(ctx)
+		}
 		reader := f.open(options)
 		publishers := make([]*node, 30)
 		for i := range publishers {
 			publishers[i] = f.open(f.options(fmt.Sprint("publisher-", i)))
 		}
 		time.Sleep(2 * time.Second) // the nodes get to know each other
-		before := reader.reloads.Load()
+		before := loads.Load()
 
 		link.setCut(true)
 		for _, publisher := range publishers {
@@ -129,7 +117,7 @@ func TestThirtyPublishersDuringOneDisconnect(t *testing.T) {
 		wantVersion(t, reader, 30)
 
 		time.Sleep(20 * time.Second)
-		gaps, reloads := reader.bus.Stats().Gaps[broadcast.SeqHole], reader.reloads.Load()-before
+		gaps, reloads := reader.bus.Stats().Gaps[broadcast.SeqHole], loads.Load()-before
 		if gaps < 30 || reloads > 3 {
 			t.Errorf("%d gaps caused %d reloads, want at least 30 gaps and at most 3 reloads", gaps, reloads)
 		}

@@ -11,6 +11,7 @@ import (
 
 // newTransport connects one node. Any other transport would work too: the example "broadcast" shows them all.
 func newTransport(name string, redis rueidis.ClientOption) (broadcast.Transport, error) {
+	// A service also sets StartWithoutRedis. This demonstration should fail at once without a Redis.
 	options := broadcast.RedisOptions{Client: redis}
 	switch name {
 	case "pubsub":

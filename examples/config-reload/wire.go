@@ -8,6 +8,8 @@ import (
 	"sync"
 )
 
+var errCut = errors.New("the wire is cut")
+
 // A wire simulates a network that cuts one node off. A service needs nothing of this file.
 type wire struct {
 	mu    sync.Mutex
@@ -28,10 +30,22 @@ func (w *wire) dial(ctx context.Context, address string, dialer *net.Dialer, con
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.isCut {
-		return nil, errors.Join(errors.New("the wire is cut"), conn.Close())
+		return nil, errors.Join(errCut, conn.Close())
 	}
 	w.conns = append(w.conns, conn)
 	return conn, nil
+}
+
+// loadFrom returns a function that reads db, and fails while the wire is cut.
+func (w *wire) loadFrom(db *database) func(context.Context) (Settings, error) {
+	return func(ctx context.Context) (Settings, error) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if w.isCut {
+			return Settings{}, errCut
+		}
+		return db.load(ctx)
+	}
 }
 
 // cut closes all connections, and refuses new ones.

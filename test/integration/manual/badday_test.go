@@ -37,7 +37,6 @@ var writingBlocks = []writingBlock{
 	{"docs/recipes.md", "func renew(", []string{"renewal"}, onFiles, ""},
 	{"docs/recipes.md", "func reload(", []string{"reloading"}, onFiles, ""},
 	{"docs/adopting.md", "users.Delete(", []string{"cacheAside"}, onFiles, "adopt(ctx context.Context) (err error)"},
-	{"docs/messages.md", "func announce(", []string{"announcement"}, onFiles, ""},
 
 	// These blocks are not the write path of a service.
 	{page: "README.md", marker: "func main("},               // its database is a local variable; TestPrograms runs it

@@ -26,9 +26,10 @@ type Settings struct{ RateLimit int64 }
 
 var storedLimit atomic.Int64
 
+func loadSettings(context.Context) (Settings, error) { return Settings{storedLimit.Load()}, nil }
+
 type node struct {
 	client *nearcache.Client
-	cache  *nearcache.Cache[Settings]
 	bus    *broadcast.Bus
 }
 
@@ -37,10 +38,12 @@ func main() {
 	setUpTracing(sdktrace.NewTracerProvider())
 	a, b := openNode(ctx), openNode(ctx)
 
-	current := must(followSettings(ctx, b.cache, b.bus))
-	storedLimit.Store(50)
-	check(announce(ctx, a.cache, a.bus))
-	await(ctx, "the reload", func() bool { return current.Load().RateLimit == 50 })
+	current := must(followSettings(ctx, b.bus))
+	for _, limit := range []int64{50, 25} { // the reload after subscribing can find only one of them
+		storedLimit.Store(limit)
+		check(announce(ctx, a.bus))
+		await(ctx, "the reload", func() bool { return current.Value().RateLimit == limit })
+	}
 
 	check(serveVersion(ctx, a.bus, "v1"))
 	check(serveVersion(ctx, b.bus, "v2"))
@@ -67,12 +70,8 @@ func openNode(ctx context.Context) node {
 	options := must(nearcache.ParseURL("redis://127.0.0.1:6379"))
 	options.Prefixes = []string{"settings:"}
 	client := must(nearcache.Open(ctx, options))
-	cache := must(nearcache.New(client, nearcache.Config[Settings]{
-		Name: "settings", Prefix: "settings:",
-		Load: func(context.Context, string) (Settings, error) { return Settings{storedLimit.Load()}, nil },
-	}))
 	transport := must(broadcast.NewRedisPubSub(broadcast.RedisOptions{Client: options.Redis}))
-	return node{client, cache, must(broadcast.New(broadcast.Options{Transport: transport, Telemetry: must(oneTrace())}))}
+	return node{client, must(broadcast.New(broadcast.Options{Transport: transport, Telemetry: must(oneTrace())}))}
 }
 
 func await(ctx context.Context, what string, condition func() bool) {

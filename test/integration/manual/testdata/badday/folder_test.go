@@ -7,25 +7,20 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 type (
 	Database struct{ Folder string }
-	Settings = User
 	UserID   struct {
 		Tenant string
 		Number int64
 	}
 )
-
-const reloadTopic = "reload"
 
 var (
 	database          Database
@@ -130,31 +125,4 @@ func renewal(w *world) recipe {
 			}
 		},
 	}
-}
-
-func announcement(w *world) recipe {
-	second := w.openUsers()
-	w.watch(second, "current")
-	network := broadcast.NewNetwork(broadcast.NetworkOptions{})
-	newBus := func() *broadcast.Bus {
-		bus := must(broadcast.New(broadcast.Options{Transport: network.Transport()}))
-		w.Cleanup(func() { testutil.Check(w, bus.Close(context.Background())) })
-		return bus
-	}
-	var reloaded atomic.Value
-	must(newBus().Subscribe(w.Context(), reloadTopic, broadcast.Handler{
-		Message: func(ctx context.Context, _ broadcast.Message) error {
-			settings, err := second.Get(ctx, "current", nearcache.Fresh())
-			reloaded.Store(settings)
-			return err
-		},
-	}))
-	bus := newBus()
-	r := w.afterRename(repeatAfterError, func(ctx context.Context) error { return announce(ctx, users, bus) })
-	r.finally = func() {
-		if got, want := reloaded.Load(), must(w.load(w.Context(), id)); got != want {
-			w.Errorf("the subscriber has reloaded %v, want %v", got, want)
-		}
-	}
-	return r
 }
