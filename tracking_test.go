@@ -18,7 +18,8 @@ import (
 //
 // A node keeps values in L1, an in-process cache in front of Redis. It also holds one RESP3 connection, the link, on which it has sent
 // CLIENT TRACKING ON BCAST. Redis pushes the name of every key that changes under the node's prefixes, and the node evicts that key from L1.
-// TestTour shows this path. The tests after it break the path, and check one guarantee of docs/guarantees.md each.
+// TestTour shows this path. The tests after it break the path, and check guarantees 1 to 5 of docs/guarantees.md.
+// test/integration/guarantees/README.md lists the tests of the other guarantees.
 //
 // Most tests begin with StartNetwork: a server, and a node behind a proxy, whose L1 holds "old" under the key "k". Network.Write changes that
 // key behind the node's back. The server is a real one, except in RunVirtual and Virtual, which run in virtual time on an in-memory Redis.
@@ -60,7 +61,7 @@ func TestTour(t *testing.T) {
 
 // Guarantee 1: a read that begins more than MaxStaleness after a write never returns the old value, whatever happens to the link.
 // L1 answers only while a recent heartbeat shows that no older push is missing.
-func TestPromise1BoundedStaleness(t *testing.T) {
+func TestGuarantee1BoundedStaleness(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []struct {
 		name       string
@@ -176,7 +177,7 @@ func TestPromise1BoundedStaleness(t *testing.T) {
 
 // Guarantee 2: a read with Fresh sees every write that was acknowledged before the read began.
 // It first makes a fence, a round trip on the link that all earlier pushes precede. Then L1 may answer.
-func TestPromise2FreshReads(t *testing.T) {
+func TestGuarantee2FreshReads(t *testing.T) {
 	t.Parallel()
 
 	RunVirtual(t, "wait for a push that is late", func(t *testing.T) {
@@ -267,7 +268,7 @@ func TestPromise2FreshReads(t *testing.T) {
 
 // Guarantee 3: a node reads its own writes, without waiting for their pushes.
 // A write evicts the key from L1 before it is sent, and again when it ends.
-func TestPromise3ReadYourWrites(t *testing.T) {
+func TestGuarantee3ReadYourWrites(t *testing.T) {
 	t.Parallel()
 
 	t.Run("before the push", func(t *testing.T) {
@@ -427,7 +428,7 @@ func TestPromise3ReadYourWrites(t *testing.T) {
 }
 
 // Guarantee 4: pushes that are lost with a link do no harm. L1 stops answering when the link is lost, and the next link begins a new epoch.
-func TestPromise4NoLostInvalidationOutlivesALink(t *testing.T) {
+func TestGuarantee4NoLostInvalidationOutlivesALink(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []struct {
 		name    string
@@ -524,7 +525,7 @@ func TestPromise4NoLostInvalidationOutlivesALink(t *testing.T) {
 }
 
 // A push without keys means that everything may have changed. The node empties L1 and keeps the link.
-func TestPromise4NullPush(t *testing.T) {
+func TestGuarantee4NoLostInvalidationInAFlush(t *testing.T) {
 	t.Parallel()
 	for _, command := range [][]string{
 		{"FLUSHALL"}, {"FLUSHALL", "ASYNC"}, {"FLUSHDB"}, {"DEBUG", "RELOAD"},
@@ -557,7 +558,7 @@ func TestPromise4NullPush(t *testing.T) {
 
 // Guarantee 5: a value that is invalidated while it is fetched or loaded is stored neither in L1 nor in Redis.
 // A read takes a token before it asks Redis, and a load takes a lease in Redis. An invalidation ends both.
-func TestPromise5NoStaleFill(t *testing.T) {
+func TestGuarantee5NoStaleFill(t *testing.T) {
 	t.Parallel()
 	type node struct {
 		server *redistest.Server
@@ -661,7 +662,7 @@ func TestPromise5NoStaleFill(t *testing.T) {
 }
 
 // The limit of the guarantees: Redis pushes nothing for SWAPDB. LocalTTL bounds how long L1 serves the old value.
-func TestPromise6SwapDBIsBoundedByLife(t *testing.T) {
+func TestLocalTTLBoundsStalenessAfterSwapDB(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	client := Open(t, OptionsFor(server))

@@ -14,7 +14,7 @@ import (
 )
 
 // Everything at once, with each read checked against the history of the writes.
-func TestPromise1BoundedStalenessInChaos(t *testing.T) {
+func TestGuarantee1BoundedStalenessInChaos(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{Persistent: true})
 	n := NetworkOn(t, server, func(o *nearcache.Options) { o.MaxStaleness = Bound })

@@ -17,7 +17,7 @@ import (
 
 // A process that was stopped for longer than the staleness bound, and whose first act is a read, must not trust
 // anything that one of its own timers has not yet had the time to correct.
-func TestPromise1BoundedStalenessOfAFrozenClient(t *testing.T) {
+func TestGuarantee1BoundedStalenessOfAFrozenClient(t *testing.T) {
 	t.Parallel()
 	for _, link := range []struct {
 		name string
@@ -51,7 +51,7 @@ func TestPromise1BoundedStalenessOfAFrozenClient(t *testing.T) {
 	}
 }
 
-func TestPromise2FreshReadsAreLinearizable(t *testing.T) {
+func TestGuarantee2FreshReadsAreLinearizable(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	server.Do(t, "SET", Prefix+"k", "0")
@@ -109,7 +109,7 @@ func TestPromise2FreshReadsAreLinearizable(t *testing.T) {
 
 // Two nodes write one key from several goroutines each. What the server carried out, in which order, comes from MONITOR; no
 // read may return what lies before its reader's own last write.
-func TestPromise3ReadYourWritesAmongWriters(t *testing.T) {
+func TestGuarantee3ReadYourWritesAmongWriters(t *testing.T) {
 	t.Parallel()
 	const goroutines, writes = 3, 40
 	server := redistest.Start(t, redistest.Config{})
@@ -154,7 +154,7 @@ func TestPromise3ReadYourWritesAmongWriters(t *testing.T) {
 }
 
 // The source is slow, and an outside writer changes both it and Redis while it answers: the old way to poison a cache.
-func TestPromise5StaleLoaderAgainstWriters(t *testing.T) {
+func TestGuarantee5StaleLoaderAgainstWriters(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	var database atomic.Int64
