@@ -29,7 +29,8 @@ func NewClient(t testing.TB, options nearcache.Options) *nearcache.Client {
 
 // NewClientOn is NewClient for one of several nodes. Nodes on the same network announce their writes to each other. An
 // announcement arrives shortly after Set or Delete has returned: wait for it with [EventuallyCoherent], or with
-// synctest.Wait in a bubble. Network.Disconnect simulates an outage of the bus.
+// synctest.Wait in a bubble. Network.Disconnect simulates an outage of the bus. The test's cleanup ends that outage
+// before it closes the client.
 func NewClientOn(t testing.TB, network *broadcast.Network, options nearcache.Options) *nearcache.Client {
 	t.Helper()
 	usesRedis := options.Bus == nil || len(options.Redis.InitAddress) > 0
@@ -44,7 +45,9 @@ func NewClientOn(t testing.TB, network *broadcast.Network, options nearcache.Opt
 	program := options
 	options.Redis, options.Bus = rueidis.ClientOption{}, bus
 	options.Testing = nearcache.Testing{CompareValues: true, ImitateRedis: usesRedis}
-	return open(t, program, options)
+	client := open(t, program, options)
+	t.Cleanup(network.Connect) // runs just before Close, which must deliver pending invalidations
+	return client
 }
 
 // patience is the timeout for steps that finish at once unless something is broken. It is long, so that tests pass on a

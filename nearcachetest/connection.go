@@ -15,6 +15,7 @@ import (
 // one goroutine reads messages into a queue (a lane), and another writes them out. Faults act on the queue.
 type connection struct {
 	faults             *Faults
+	exemption          exemption
 	client, server     net.Conn
 	toServer, toClient *lane
 	link               bool // it has sent CLIENT TRACKING ON; guarded by faults.mu
@@ -24,9 +25,9 @@ type connection struct {
 }
 
 // attach starts to proxy a connection to the server, and returns the net.Conn that the client uses instead.
-func (f *Faults) attach(server net.Conn) (net.Conn, error) {
+func (f *Faults) attach(server net.Conn, exemption exemption) (net.Conn, error) {
 	ours, theirs := net.Pipe()
-	c := &connection{faults: f, client: ours, server: server, done: make(chan struct{})}
+	c := &connection{faults: f, exemption: exemption, client: ours, server: server, done: make(chan struct{})}
 	c.toServer, c.toClient = newLane(c, ToServer, server), newLane(c, ToClient, ours)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -88,7 +89,7 @@ func (c *connection) command(frame []byte) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !c.link && startsTracking(frame) {
-		if f.refusesLinks {
+		if f.refusesLinks && !c.exemption.applies() {
 			return false
 		}
 		c.link = true
@@ -164,6 +165,7 @@ func (l *lane) run() {
 	defer l.connection.close()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+	exempted := l.connection.exemption
 	for {
 		p, wait, ok := l.next()
 		if ok {
@@ -183,6 +185,8 @@ func (l *lane) run() {
 		select {
 		case <-l.wake:
 		case <-due:
+		case <-exempted:
+			exempted = nil // wake only once
 		case <-l.connection.done:
 			return
 		}
@@ -195,7 +199,8 @@ func (l *lane) next() (p parcel, wait time.Duration, ok bool) {
 	f := l.connection.faults
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.stalled[l.connection.kind()]&l.direction != 0 {
+	stalled := f.stalled[l.connection.kind()]&l.direction != 0
+	if stalled && !l.connection.exemption.applies() {
 		return p, 0, false
 	}
 	if len(l.delayed) > 0 {

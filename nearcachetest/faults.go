@@ -21,6 +21,10 @@ import (
 // Dial method. To disturb nodes separately, give each its own Faults. Call [NewFaults] before you open the client, so
 // that the client closes first.
 //
+// A test may end during an outage: stalls and refusals do not apply while the test's cleanup closes a client of
+// [Redis.NewClient]. Before you close a client yourself, call [Faults.Heal], because Close waits until Redis has
+// accepted all invalidations.
+//
 // The methods for pushes take Redis keys, including the prefix, and then affect only pushes that name one of those
 // keys. Without keys they affect all pushes, also those for the library's own writes, such as the probe of Open and the
 // lease of a load.
@@ -115,8 +119,8 @@ var (
 // if the address is a path. Use it as nearcache.Options.Redis.DialCtxFn. In the options of [Redis.NewClient], it
 // connects to that in-memory Redis instead.
 func (f *Faults) Dial(ctx context.Context, address string, dialer *net.Dialer, config *tls.Config) (net.Conn, error) {
-	if server, ok := ctx.Value(inMemory{}).(*memory.Server); ok {
-		return f.connect(address, server.Dial)
+	if client, ok := ctx.Value(inMemory{}).(testClient); ok {
+		return f.connect(address, client.exemption, client.server.Dial)
 	}
 	network := "tcp"
 	if strings.HasPrefix(address, "/") {
@@ -126,12 +130,30 @@ func (f *Faults) Dial(ctx context.Context, address string, dialer *net.Dialer, c
 	if config != nil {
 		dial = (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext
 	}
-	return f.connect(address, func() (net.Conn, error) { return dial(ctx, network, address) })
+	return f.connect(address, nil, func() (net.Conn, error) { return dial(ctx, network, address) })
 }
 
 // inMemory is the context key with which Redis.NewClient tells Dial to connect to an in-memory server, and to ignore
-// the address.
+// the address. The value is a testClient.
 type inMemory struct{}
+
+type testClient struct {
+	server    *memory.Server
+	exemption exemption
+}
+
+// An exemption ends stalls and refusals for one client when the channel is closed. Other clients keep their outage.
+// A nil exemption never applies.
+type exemption <-chan struct{}
+
+func (e exemption) applies() bool {
+	select {
+	case <-e:
+		return true
+	default:
+		return false
+	}
+}
 
 // isFaultsDial reports whether dial is the Dial method of some Faults. It compares code pointers, which all method
 // values of one method share. Calling dial to find out is unsafe: another dialer might connect to the program's real
@@ -140,18 +162,18 @@ func isFaultsDial(dial func(context.Context, string, *net.Dialer, *tls.Config) (
 	return reflect.ValueOf(dial).Pointer() == reflect.ValueOf(new(Faults).Dial).Pointer()
 }
 
-func (f *Faults) connect(address string, dial func() (net.Conn, error)) (net.Conn, error) {
+func (f *Faults) connect(address string, exemption exemption, dial func() (net.Conn, error)) (net.Conn, error) {
 	f.mu.Lock()
 	refusing := f.refusing
 	f.mu.Unlock()
-	if refusing {
+	if refusing && !exemption.applies() {
 		return nil, fmt.Errorf("%w: %s", errRefused, address)
 	}
 	server, err := dial()
 	if err != nil {
 		return nil, err
 	}
-	return f.attach(server)
+	return f.attach(server, exemption)
 }
 
 // Cut closes the connections of these kinds, like a reset by the network or the server. It returns their number.

@@ -46,9 +46,10 @@ func (r *Redis) NewClient(t testing.TB, options nearcache.Options) *nearcache.Cl
 	program := options
 	options.Redis, options.Bus, options.Testing = r.Option(), nil, nearcache.Testing{CompareValues: true}
 	options.Redis.OnInvalidations = program.Redis.OnInvalidations
+	closing := make(chan struct{})
 	if dial := program.Redis.DialCtxFn; isFaultsDial(dial) {
 		options.Redis.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, config *tls.Config) (net.Conn, error) {
-			return dial(context.WithValue(ctx, inMemory{}, r.server), address, dialer, config)
+			return dial(context.WithValue(ctx, inMemory{}, testClient{r.server, closing}), address, dialer, config)
 		}
 	} else if dial != nil {
 		logIgnored(t, "Redis.DialCtxFn")
@@ -57,7 +58,9 @@ func (r *Redis) NewClient(t testing.TB, options nearcache.Options) *nearcache.Cl
 	if program.Bus != nil && len(program.Redis.InitAddress) == 0 && len(program.Prefixes) == 0 {
 		options.Prefixes = []string{nearcache.AllKeys}
 	}
-	return open(t, program, options)
+	client := open(t, program, options)
+	t.Cleanup(func() { close(closing) }) // runs just before Close, which must deliver pending invalidations
+	return client
 }
 
 // Option returns the options for connecting to this Redis. Use them if the program opens its own client, or with
