@@ -43,7 +43,7 @@ func doctor(ctx context.Context, c *call) error {
 
 func (e *examination) examine(ctx context.Context) {
 	first := e.option.InitAddress[0]
-	for _, text := range patternNotes(e.prefixes) {
+	for _, text := range prefixNotes(e.prefixes) {
 		e.add(finding{About: first, Check: "prefix", Level: note, Text: text})
 	}
 	if e.option.Sentinel.TLSConfig != nil {

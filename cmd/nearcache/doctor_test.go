@@ -51,6 +51,27 @@ func TestDoctorNotesAPatternAsPrefix(t *testing.T) {
 	}
 }
 
+func TestCommandsSayThatAListIsOnePrefix(t *testing.T) {
+	s, _ := start(t, redistest.Config{})
+	url := "redis://" + s.Addr()
+	code, out, _ := called(t, bounded(t), nil, "doctor", url, "-prefix", "a:,b:")
+	says(t, out, `"a:,b:" is one prefix`, "repeat -prefix")
+	if code != exitFine {
+		t.Errorf("exit code %d, although a prefix may contain a comma", code)
+	}
+	_, out, _ = called(t, bounded(t), nil, "doctor", url, "-prefix", "a:", "-prefix", "b:")
+	if strings.Contains(out, "is one prefix") {
+		t.Errorf("a repeated flag has a note:\n%s", out)
+	}
+
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, command := range []string{"watch", "prefixes"} {
+		_, _, errors := called(t, ended, nil, command, url, "-prefix", "a:,b:")
+		says(t, errors, `"a:,b:" is one prefix`)
+	}
+}
+
 func TestCommandsThatTrackWarnOfAPatternAsPrefix(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()

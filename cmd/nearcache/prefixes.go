@@ -83,7 +83,7 @@ func prefixes(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	c.warnOfPatterns()
+	c.warnOfPrefixes()
 	fleet, err := nodes(*list)
 	if err != nil {
 		return err

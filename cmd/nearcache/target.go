@@ -18,7 +18,6 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
-	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -94,16 +93,23 @@ func (c *call) target(prefixUsage string) (*target, error) {
 	return t, nil
 }
 
-// patternNotes returns a warning for each prefix that looks like a glob pattern, such as "user:*".
-func patternNotes(prefixes []string) []string {
-	return lists.Map(lists.Filter(prefixes, keycodec.LooksLikePattern), func(prefix string) string {
-		return fmt.Sprintf("the prefix %q is not a pattern, so its * matches only itself: give the literal beginning of the keys", prefix)
-	})
+// prefixNotes returns a warning for each prefix that looks like a glob pattern, such as "user:*", or like a list.
+func prefixNotes(prefixes []string) (notes []string) {
+	for _, prefix := range prefixes {
+		if keycodec.LooksLikePattern(prefix) {
+			notes = append(notes, fmt.Sprintf(
+				"the prefix %q is not a pattern, so its * matches only itself: give the literal beginning of the keys", prefix))
+		}
+		if strings.Contains(prefix, ",") {
+			notes = append(notes, fmt.Sprintf("%q is one prefix, not a list: for several prefixes, repeat -prefix", prefix))
+		}
+	}
+	return notes
 }
 
-// warnOfPatterns writes the patternNotes of -prefix to the standard error.
-func (c *call) warnOfPatterns() {
-	for _, text := range patternNotes(c.prefixes) {
+// warnOfPrefixes writes the prefixNotes of -prefix to the standard error.
+func (c *call) warnOfPrefixes() {
+	for _, text := range prefixNotes(c.prefixes) {
 		fmt.Fprintf(c.stderr, "nearcache %s: %s\n", c.name, text)
 	}
 }

@@ -41,7 +41,7 @@ func watch(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	c.warnOfPatterns()
+	c.warnOfPrefixes()
 	if *period < 0 {
 		return usageError(fmt.Sprintf("-for is %v: it must be positive", *period))
 	}
