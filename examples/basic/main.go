@@ -1,5 +1,6 @@
 // Command basic reads a user through a near cache, and invalidates the user after a change.
-// It connects to REDIS_ADDR (host:port), or to a local Redis. The example "http" has a production set-up.
+// It connects to REDIS_ADDR (host:port, or a redis:// or rediss:// URL), or to a local Redis.
+// The example "http" has a production set-up.
 package main
 
 import (
@@ -8,6 +9,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
@@ -30,8 +32,9 @@ func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 
-	options := nearcache.Options{Prefixes: []string{"basic:"}} // Redis sends invalidations for these keys
-	options.Redis.InitAddress = []string{cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")}
+	options, err := nearcache.ParseURL(redisURL())
+	check(err)
+	options.Prefixes = []string{"basic:"} // Redis sends invalidations for these keys
 	client, err := nearcache.Open(ctx, options)
 	check(err)
 	defer client.Close(ctx)
@@ -47,6 +50,14 @@ func main() {
 	fmt.Println(users.Get(ctx, "42"))
 
 	check(users.Delete(ctx, "42")) // the next run starts with an empty cache
+}
+
+func redisURL() string {
+	address := cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")
+	if strings.Contains(address, "://") {
+		return address
+	}
+	return "redis://" + address
 }
 
 func check(err error) {

@@ -9,6 +9,21 @@ import (
 
 func TestMain(m *testing.M) { leakcheck.Main(exampletest.With(m, exampletest.Redis)) }
 
+func TestRedisURL(t *testing.T) {
+	t.Setenv("REDIS_URL", "redis://production.invalid") // often a real service's Redis, so it must be ignored
+	for address, want := range map[string]string{
+		"":                            "redis://127.0.0.1:6379",
+		"cache:6380":                  "redis://cache:6380",
+		"redis://:sesame@cache":       "redis://:sesame@cache",
+		"rediss://ada:sesame@cache/2": "rediss://ada:sesame@cache/2",
+	} {
+		t.Setenv("REDIS_ADDR", address)
+		if got := redisURL(); got != want {
+			t.Errorf("REDIS_ADDR=%s: got %s, want %s", address, got, want)
+		}
+	}
+}
+
 func Example() {
 	main()
 	// Output:
