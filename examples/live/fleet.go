@@ -112,6 +112,10 @@ func openFleet(ctx context.Context, redis *demoserver.Server, logger *slog.Logge
 		}
 		f.nodes = append(f.nodes, n)
 	}
+	// Redis may still hold the items of an earlier run, whose database had other versions.
+	if err := f.nodes[0].cache.DeleteMany(ctx, keys); err != nil {
+		return nil, errors.Join(err, f.close(ctx))
+	}
 	return f, nil
 }
 

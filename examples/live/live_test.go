@@ -239,6 +239,31 @@ func TestOpensABrowser(t *testing.T) {
 	}
 }
 
+// xdg-open may return only when the browser ends.
+func TestNodesWorkWhileTheBrowserIsOpen(t *testing.T) {
+	bin := t.TempDir()
+	for _, name := range []string{"xdg-open", "open"} {
+		check(t, os.WriteFile(filepath.Join(bin, name), []byte("#!/bin/sh\nexec sleep 600\n"), 0o700)) //nolint:gosec // a script
+	}
+	t.Setenv("PATH", bin+string(os.PathListSeparator)+os.Getenv("PATH"))
+	watch(t, start(t, options{open: true}), "a node reads", func(s state) bool {
+		return !everyCell(s, func(_ nodeState, c cell) bool { return c.State != held })
+	})
+}
+
+func TestItemsOfAnEarlierRunAreNotShown(t *testing.T) {
+	server := redistest.Start(t, redistest.Config{})
+	for _, key := range keys {
+		server.Do(t, "SET", prefix+key, "7")
+	}
+	s := watch(t, start(t, options{redis: server.Addr()}), "a node reads", func(s state) bool {
+		return !everyCell(s, func(_ nodeState, c cell) bool { return c.Version == 0 })
+	})
+	if !everyCell(s, func(_ nodeState, c cell) bool { return c.Version <= 1 }) {
+		t.Errorf("the database has only version 1, but the nodes show %+v", s.Nodes)
+	}
+}
+
 func TestWithoutABrowser(t *testing.T) {
 	server := redistest.Start(t, redistest.Config{})
 	t.Setenv("PATH", t.TempDir())

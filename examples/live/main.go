@@ -26,6 +26,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"runtime"
+	"sync"
 	"syscall"
 	"time"
 
@@ -101,10 +102,14 @@ func run(ctx context.Context, o options, out io.Writer, logger *slog.Logger) (er
 	go func() { served <- server.Serve(listener) }()
 	url := "http://" + listener.Addr().String()
 	fmt.Fprintf(out, "Redis at %v\nlive: %s\n", redis, url)
+	var browser sync.WaitGroup
+	defer browser.Wait()
 	if o.open {
-		if err := openBrowser(ctx, url); err != nil {
-			fmt.Fprintln(out, "no browser could be opened; open the page yourself")
-		}
+		browser.Go(func() { // xdg-open may return only when the browser ends
+			if err := openBrowser(ctx, url); err != nil && ctx.Err() == nil {
+				fmt.Fprintln(out, "no browser could be opened; open the page yourself")
+			}
+		})
 	}
 
 	f.work(ctx, o.writes)
