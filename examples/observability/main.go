@@ -80,6 +80,9 @@ func run(ctx context.Context, o options, out io.Writer, logger *slog.Logger) (er
 		return err
 	}
 	defer func() { err = errors.Join(err, atTheEnd(ctx, providers.shutdown)) }()
+	if providers.onlyTraces {
+		fmt.Fprintln(out, "the OTLP receiver accepts only traces, so it gets no metrics")
+	}
 
 	fleet, err := openFleet(ctx, server.Redis, providers, logger)
 	if err != nil {

@@ -3,12 +3,45 @@ package main
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
+
+// Jaeger accepts traces, and answers 404 for metrics.
+func TestOTLPReceiverOfTracesOnly(t *testing.T) {
+	received := &collector{metrics: map[string]bool{}, spans: map[string]bool{}}
+	mux := http.NewServeMux()
+	mux.Handle("/v1/traces", received)
+	viewer := httptest.NewServer(mux)
+	defer viewer.Close()
+	server := redistest.Start(t, redistest.Config{})
+	o := options{listen: "localhost:0", otlp: viewer.URL, redis: server.Addr(), duration: time.Millisecond}
+	logger := slog.New(slog.NewTextHandler(t.Output(), nil))
+
+	var out strings.Builder
+	check(t, run(t.Context(), o, &out, logger))
+	if !strings.Contains(out.String(), "only traces") {
+		t.Errorf("the output does not say that no metrics are sent:\n%s", &out)
+	}
+	received.mu.Lock()
+	if !received.spans["load airports"] {
+		t.Errorf("the receiver has no span of a load: %v", received.spans)
+	}
+	received.mu.Unlock()
+
+	o.otlp += "/wrong"
+	if err := run(t.Context(), o, &out, logger); err == nil || !strings.Contains(err.Error(), "404") {
+		t.Errorf("with a URL that accepts nothing: %v, want a 404", err)
+	}
+}
 
 // binaryError has a class that is not UTF-8.
 type binaryError struct{ error }

@@ -28,6 +28,7 @@ type providers struct {
 	propagator propagation.TextMapPropagator
 	registry   *prometheusclient.Registry
 	spans      *recentSpans
+	onlyTraces bool // the OTLP receiver accepts no metrics
 }
 
 // newProviders exports metrics for Prometheus to fetch, and metrics and traces over OTLP if there is a collector.
@@ -44,15 +45,18 @@ func newProviders(ctx context.Context, otlp string) (*providers, error) {
 	traces := []sdktrace.TracerProviderOption{sdktrace.WithResource(about), sdktrace.WithSpanProcessor(p.spans)}
 	if otlp != "" {
 		base := strings.TrimSuffix(otlp, "/")
-		metricExporter, err := otlpmetrichttp.New(ctx, otlpmetrichttp.WithEndpointURL(base+"/v1/metrics"))
-		if err != nil {
-			return nil, fmt.Errorf("-otlp: metrics: %w", err)
+		p.onlyTraces = acceptsOnlyTraces(ctx, base)
+		if !p.onlyTraces {
+			metricExporter, err := otlpmetrichttp.New(ctx, otlpmetrichttp.WithEndpointURL(base+"/v1/metrics"))
+			if err != nil {
+				return nil, fmt.Errorf("-otlp: metrics: %w", err)
+			}
+			metrics = append(metrics, sdkmetric.WithReader(sdkmetric.NewPeriodicReader(metricExporter)))
 		}
 		traceExporter, err := otlptracehttp.New(ctx, otlptracehttp.WithEndpointURL(base+"/v1/traces"))
 		if err != nil {
 			return nil, fmt.Errorf("-otlp: traces: %w", err)
 		}
-		metrics = append(metrics, sdkmetric.WithReader(sdkmetric.NewPeriodicReader(metricExporter)))
 		traces = append(traces, sdktrace.WithBatcher(traceExporter))
 	}
 	p.meter, p.tracer = sdkmetric.NewMeterProvider(metrics...), sdktrace.NewTracerProvider(traces...)
