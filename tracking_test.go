@@ -9,17 +9,22 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/telemetry"
 )
 
 // This file is a tour of the design, from end to end.
 //
 // A node keeps values in L1, an in-process cache in front of Redis. It also holds one RESP3 connection, the link, on which it has sent
 // CLIENT TRACKING ON BCAST. Redis pushes the name of every key that changes under the node's prefixes, and the node evicts that key from L1.
-// TestTour shows this path. The tests after it break the path, and check guarantees 1 to 5 of docs/guarantees.md.
-// test/integration/guarantees/README.md lists the tests of the other guarantees.
+// TestTour shows this path, and a custom message with its trace context. The tests after it break the path, and check guarantees 1 to 5
+// of docs/guarantees.md. test/integration/guarantees/README.md lists the tests of the other guarantees.
 //
 // Most tests begin with StartNetwork: a server, and a node behind a proxy, whose L1 holds "old" under the key "k". Network.Write changes that
 // key behind the node's back. The server is a real one, except in RunVirtual and Virtual, which run in virtual time on an in-memory Redis.
@@ -57,6 +62,42 @@ func TestTour(t *testing.T) {
 	Check(t, a.Set(t.Context(), "k", "newer"))
 	Want(t, a, "k", "newer")
 	Want(t, b, "k", "newer", nearcache.Fresh())
+
+	// Nodes also send each other custom messages, here over Redis Pub/Sub. The handler continues the sender's trace.
+	type delivery struct {
+		payload string
+		trace   trace.TraceID
+	}
+	busA, busB := openTracedBus(t, server), openTracedBus(t, server)
+	delivered := make(chan delivery, 1)
+	_, err := busB.Subscribe(t.Context(), "config", broadcast.Handler{
+		Message: func(ctx context.Context, message broadcast.Message) error {
+			delivered <- delivery{string(message.Payload), trace.SpanContextFromContext(ctx).TraceID()}
+			return nil
+		},
+	})
+	Check(t, err)
+	request := trace.NewSpanContext(trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{2}})
+	ctx := trace.ContextWithSpanContext(t.Context(), request) // in a service, OpenTelemetry's SDK starts this span
+	Check(t, busA.Publish(ctx, broadcast.Message{Topic: "config", Payload: []byte("reload")}))
+	want := delivery{"reload", request.TraceID()}
+	if got := Receive(t, "the message arrives", delivered); got != want {
+		t.Errorf("the handler got %v, want %v", got, want)
+	}
+}
+
+// openTracedBus returns a node's bus on Redis Pub/Sub, whose messages carry trace context.
+func openTracedBus(t *testing.T, server Redis) *broadcast.Bus {
+	t.Helper()
+	tracing, err := telemetry.New(telemetry.Options{Propagator: propagation.TraceContext{}, ProcessAsChild: true})
+	Check(t, err)
+	t.Cleanup(func() { Check(t, tracing.Close()) })
+	transport, err := broadcast.NewRedisPubSub(broadcast.RedisOptions{Client: OptionsFor(server).Redis})
+	Check(t, err)
+	bus, err := broadcast.New(broadcast.Options{Transport: transport, Telemetry: tracing})
+	Check(t, err)
+	t.Cleanup(func() { Check(t, bus.Close(context.Background())) })
+	return bus
 }
 
 // Guarantee 1: a read that begins more than MaxStaleness after a write never returns the old value, whatever happens to the link.
