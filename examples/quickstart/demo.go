@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 
 	"github.com/go-nearcache/nearcache/examples/data"
 	"github.com/go-nearcache/nearcache/examples/internal/demoserver"
@@ -28,6 +29,7 @@ type demo struct {
 	nodes    [3]*node
 	outsider rueidis.Client
 	prefix   string
+	traces   collector
 
 	timeline *timeline
 	measured []measurement
@@ -42,7 +44,9 @@ func open(ctx context.Context, server *demoserver.Server, t *timeline) (_ *demo,
 		timeline: t,
 	}
 	for i, name := range []string{"A", "B", "C"} {
-		if d.nodes[i], err = openNode(ctx, name, server.Option, d.prefix, d.database); err != nil {
+		// A node records only sampled requests, so that the other steps do not measure the recording of spans.
+		tracing := d.traces.provider(name, sdktrace.ParentBased(sdktrace.NeverSample()))
+		if d.nodes[i], err = openNode(ctx, name, server.Option, d.prefix, d.database, tracing); err != nil {
 			return nil, errors.Join(err, d.close(ctx))
 		}
 	}

@@ -1,6 +1,6 @@
 // Command quickstart shows in a few seconds what a near cache promises, and measures it: three nodes share one Redis and one slow
 // database; one writes and the others forget; the link of one is cut and heals; Redis is flushed; a plain client changes a value;
-// redis-cli changes an input of a derived page; one node sends the others a custom message.
+// redis-cli changes an input of a derived page; one node sends the others a custom message; a request is traced across nodes.
 //
 //	go run ./quickstart                            starts a redis-server of its own
 //	REDIS_ADDR=localhost:6379 go run ./quickstart  uses one that runs, under a key prefix of its own, and does not flush it

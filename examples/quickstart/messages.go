@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/redis/rueidis"
+
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/examples/data"
@@ -69,13 +71,10 @@ func (d *demo) messages(ctx context.Context) (_ string, err error) {
 // subscribe gives a node a bus, which the caller closes.
 func (d *demo) subscribe(ctx context.Context, n *node) (*subscriber, error) {
 	s := &subscriber{node: n, messages: make(chan broadcast.Message, 1), gaps: make(chan broadcast.Gap, 1)}
-	options := broadcast.RedisOptions{Client: s.wire.carry(d.server.Option), Prefix: d.prefix}
-	transport, err := broadcast.NewRedisPubSub(options)
+	var err error
+	s.bus, err = d.openBus(ctx, s.wire.carry(d.server.Option), broadcast.Options{Origin: n.name})
 	if err != nil {
 		return nil, err
-	}
-	if s.bus, err = broadcast.New(broadcast.Options{Transport: transport, Origin: n.name}); err != nil {
-		return nil, errors.Join(err, transport.Close(ctx))
 	}
 	_, err = s.bus.Subscribe(ctx, changesTopic, broadcast.Handler{
 		Message: func(_ context.Context, message broadcast.Message) error {
@@ -92,6 +91,20 @@ func (d *demo) subscribe(ctx context.Context, n *node) (*subscriber, error) {
 		return nil, errors.Join(err, s.bus.Close(ctx))
 	}
 	return s, nil
+}
+
+// openBus returns a bus on Redis Pub/Sub, which the caller closes.
+func (d *demo) openBus(ctx context.Context, redis rueidis.ClientOption, options broadcast.Options) (*broadcast.Bus, error) {
+	transport, err := broadcast.NewRedisPubSub(broadcast.RedisOptions{Client: redis, Prefix: d.prefix})
+	if err != nil {
+		return nil, err
+	}
+	options.Transport = transport
+	bus, err := broadcast.New(options)
+	if err != nil {
+		return nil, errors.Join(err, transport.Close(ctx))
+	}
+	return bus, nil
 }
 
 // offer sends a value unless the channel is full.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
@@ -19,19 +20,24 @@ import (
 // A node is what a process of your service would be: one client, and a typed cache for each kind of item.
 type node struct {
 	name     string
+	tracing  trace.TracerProvider
 	client   *nearcache.Client
 	airports *nearcache.Cache[data.Airport]
 	pages    *derived.Cache[string, string]
 	renders  atomic.Int64 // calls of renderPage
 }
 
-func openNode(ctx context.Context, name string, redis rueidis.ClientOption, prefix string, database *data.Database) (*node, error) {
+func openNode(
+	ctx context.Context, name string, redis rueidis.ClientOption, prefix string, database *data.Database,
+	tracing trace.TracerProvider,
+) (*node, error) {
 	redis.ClientName = clientName(name) // shown by CLIENT LIST
 	client, err := nearcache.Open(ctx, nearcache.Options{
 		Redis:    redis,
 		Prefixes: []string{prefix}, // what Redis announces to this node
 
-		RemoteTimeout: 5 * time.Second, // a demo may share a busy machine with its Redis; the default is 1 s
+		TracerProvider: tracing,
+		RemoteTimeout:  5 * time.Second, // a demo may share a busy machine with its Redis; the default is 1 s
 	})
 	if err != nil {
 		return nil, err
@@ -52,7 +58,7 @@ func openNode(ctx context.Context, name string, redis rueidis.ClientOption, pref
 	if err != nil {
 		return nil, errors.Join(err, client.Close(ctx))
 	}
-	n := &node{name: name, client: client, airports: airports}
+	n := &node{name: name, tracing: tracing, client: client, airports: airports}
 	if n.pages, err = derived.New(client, derived.Config[string, string]{Name: "pages", Compute: n.renderPage}); err != nil {
 		return nil, errors.Join(err, client.Close(ctx))
 	}

@@ -4,10 +4,13 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 	"unicode/utf8"
+
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
@@ -109,6 +112,27 @@ func TestMessagesNotSeen(t *testing.T) {
 	d := openDemo(t, "redis://demo:secret@"+server.Addr())
 	if _, err := d.messages(t.Context()); !errors.Is(err, broadcast.ErrRejected) {
 		t.Errorf("messages = %v, want ErrRejected", err)
+	}
+}
+
+func TestIncompleteTraceIsNotSeen(t *testing.T) {
+	d := openDemo(t, "")
+	if _, err := d.showTrace(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	root := d.traces.children(trace.SpanContext{})[0]
+	d.traces.mu.Lock()
+	complete := slices.Clone(d.traces.spans)
+	d.traces.mu.Unlock()
+	for want, isLost := range map[string]spanFilter{
+		"Redis commands": isRedisCommand,
+		"the load":       func(s span) bool { return s.Name() == "load airports" },
+		"node B":         func(s span) bool { return s.node == "B" },
+	} {
+		lossy := demo{traces: collector{spans: slices.DeleteFunc(slices.Clone(complete), isLost)}}
+		if err := lossy.checkTrace(root, d.nodes[0], d.nodes[1]); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("without %s: %v", want, err)
+		}
 	}
 }
 

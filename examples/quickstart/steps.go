@@ -33,6 +33,7 @@ func (d *demo) steps() []step {
 		{"A program without the library writes to Redis", "any program's write invalidates", d.outsideWrite},
 		{"A page shows two airports, and redis-cli changes one of them", "a derived page follows its inputs", d.page},
 		{"A node writes, and publishes a message over Redis Pub/Sub", "a message arrives, or its loss is reported", d.messages},
+		{"The OpenTelemetry trace of a request that reads and publishes", "a trace follows a request across nodes", d.showTrace},
 	}
 }
 
