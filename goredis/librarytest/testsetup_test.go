@@ -20,6 +20,26 @@ import (
 
 // These tests run the set-ups of docs/testing.md#miniredis-and-redismock, with timeouts for a busy machine.
 
+func TestTypedSetUpWithMiniredis(t *testing.T) {
+	server, ctx := miniredis.RunT(t), t.Context()
+	client, err := nearcache.Open(ctx, nearcache.Options{
+		Redis:    rueidis.ClientOption{InitAddress: []string{server.Addr()}},
+		Prefixes: []string{"user:"}, Tracking: nearcache.Degrade, DegradedTTL: nearcache.NoLocal,
+		RemoteTimeout: time.Minute,
+	})
+	testutil.Check(t, err)
+	defer client.Close(ctx)
+	users, err := nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: "user:", Codec: nearcache.String()})
+	testutil.Check(t, err)
+
+	for _, name := range []string{"Ada", "Grace"} {
+		testutil.Check(t, server.Set("user:1", name))
+		if got, err := users.Get(ctx, "1"); got != name {
+			t.Errorf("got %q and %v, want %q", got, err, name)
+		}
+	}
+}
+
 func TestSetUpWithMiniredis(t *testing.T) {
 	server, ctx := miniredis.RunT(t), t.Context()
 	option := rueidis.ClientOption{InitAddress: []string{server.Addr()}, DisableCache: true}
