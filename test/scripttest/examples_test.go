@@ -49,7 +49,7 @@ func TestExamplesCanBeCopied(t *testing.T) {
 			faults = importFaults(parseExample(t, string(source)))
 		}
 		for _, fault := range faults {
-			t.Errorf("%s: %s: see examples/README.md", name, fault)
+			t.Errorf("%s: %s: see test/README.md", name, fault)
 		}
 		return nil
 	})
