@@ -145,6 +145,7 @@ func TestPrograms(t *testing.T) {
 	for _, page := range snippetPages {
 		programs = append(programs, snippetProgram(t, page.name, page.wrapper))
 	}
+	programs = append(programs, readmeProgram(t))
 	module, commands := newModule(t), []string{}
 	for _, p := range programs {
 		address := redistest.Start(t, redistest.Config{}).Addr()

@@ -1,0 +1,63 @@
+// This program runs the blocks of the README's section "Messages and traces": see readmeProgram.
+package main
+
+import (
+	"context"
+	"log"
+	"sync/atomic"
+	"time"
+
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/propagation"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
+)
+
+type Config struct{ Version int64 }
+
+var version atomic.Int64
+
+func loadConfig(context.Context) (Config, error) { return Config{version.Load()}, nil }
+
+func main() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	options, err := nearcache.ParseURL("redis://127.0.0.1:6379")
+	check(err)
+	exporter := tracetest.NewInMemoryExporter()
+
+	// README block 3
+
+	// README block 1
+
+	// The reloader subscribes in the background, so it may miss the first messages.
+	version.Store(1)
+	for range time.Tick(10 * time.Millisecond) {
+		// README block 2
+
+		check(otel.GetTracerProvider().(*sdktrace.TracerProvider).ForceFlush(ctx))
+		reloaded, traced := config.Value().Version == 1, linksToPublisher(exporter.GetSpans())
+		if reloaded && traced {
+			break
+		}
+	}
+	check(bus.Close(ctx))
+}
+
+func linksToPublisher(spans tracetest.SpanStubs) bool {
+	for _, span := range spans {
+		if span.Name == "process config" && len(span.Links) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
