@@ -38,6 +38,8 @@ func (d *demo) showTrace(ctx context.Context) (string, error) {
 	if err := d.checkTrace(roots[0], a, b); err != nil {
 		return "", err
 	}
+	d.event("", 0, "PIPELINE fetches, SET takes the lease for the load, and EVALSHA stores the value")
+	d.event("", 0, "ProcessAsChild puts the handler into this trace; by default, it gets a linked trace")
 	return fmt.Sprintf("%d spans of 2 nodes in 1 trace", count), nil
 }
 
