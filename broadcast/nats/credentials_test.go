@@ -78,6 +78,8 @@ func TestFaultCredentialsEnd(t *testing.T) {
 			h := newHarness(startBroker(t, server.Options{
 				TrustedKeys: []string{must[string](t)(a.operator.PublicKey())}, AccountResolver: &a.resolver,
 			}), natsbus.New)
+			// Load the account now. While one login loads it, another can find it without its signing keys.
+			must[*server.Account](t)(h.live.LookupAccount(a.claims.Subject))
 			h.client = []nats.Option{nats.UserCredentials(a.file)}
 			return h
 		},
