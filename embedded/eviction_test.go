@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/embedded"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/mirror"
 )
 
@@ -147,6 +148,9 @@ func TestHealthReportsKeysWithoutATTLThatFillTheStore(t *testing.T) {
 
 // Small items enlarge the indexes, and the allocator rounds 33,000 bytes up by a quarter.
 func TestLiveHeapFollowsTheLimit(t *testing.T) {
+	if testutil.RanInChild(t) {
+		return
+	}
 	const limit = 4 * mebibyte
 	liveHeap := func() int64 {
 		runtime.GC()

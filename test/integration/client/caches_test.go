@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // A push reaches every cache whose prefix the key begins with, however prefixes lie in each other, and no other cache.
@@ -146,6 +147,9 @@ func TestInspectHandlerOfTagged(t *testing.T) {
 
 // Thousands of caches that nobody uses cost little memory, and the budget knows of it.
 func TestManyCachesAreSmall(t *testing.T) {
+	if testutil.RanInChild(t) {
+		return
+	}
 	const caches, most = 2000, 8 << 20
 	server := redistest.Start(t, redistest.Config{})
 	client := Open(t, OptionsFor(server))

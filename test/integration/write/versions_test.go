@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // During a rollout the nodes of both versions load an item once each, and a write or a deletion by either, or by anybody, reaches both.
@@ -83,6 +84,9 @@ func TestVersionsSideBySide(t *testing.T) {
 
 // During a rollout Redis holds an item in several versions, and L1 keeps its own alone. The test runs alone, because it measures the heap.
 func TestMemoryOfOtherVersions(t *testing.T) {
+	if testutil.RanInChild(t) {
+		return
+	}
 	server := redistest.Start(t, redistest.Config{})
 	const items, others = 20, 256 << 10
 	release := func(version string, length int) *nearcache.Cache[string] {
