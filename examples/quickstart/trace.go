@@ -39,7 +39,7 @@ func (d *demo) showTrace(ctx context.Context) (string, error) {
 		return "", err
 	}
 	d.event("", 0, "PIPELINE fetches, SET takes the lease for the load, and EVALSHA stores the value")
-	d.event("", 0, "ProcessAsChild puts the handler into this trace; by default, it gets a linked trace")
+	d.event("", 0, "without ProcessAsChild, the handler would get a linked trace")
 	return fmt.Sprintf("%d spans of 2 nodes in 1 trace", count), nil
 }
 
