@@ -74,9 +74,12 @@ func (a *api) putAirport(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusBadRequest, fmt.Sprintf("the body names %q, but the path names %q", airport.IATA, code))
 		return
 	}
-	saveErr := a.database.save(r.Context(), airport)
-	// A failed save may still have committed. So always invalidate, even if the caller has hung up.
-	err := a.airports.Delete(context.WithoutCancel(r.Context()), code)
+	ctx, cancel := context.WithTimeout(r.Context(), 3*time.Second)
+	defer cancel()
+	saveErr := a.database.save(ctx, airport)
+	// A failed save may have committed, or may still commit. So always invalidate, with the context of the save.
+	// If that context has ended, the node repeats the deletion a second later.
+	err := a.airports.Delete(ctx, code)
 	switch {
 	case saveErr != nil:
 		a.fail(w, r, saveErr)

@@ -83,19 +83,16 @@ func (a *Auth) Check(ctx context.Context, token, permission string) (string, err
 // Revoke revokes one key. The staleness bound starts when it returns nil, so repeat it after any error, including
 // ErrPending.
 func (a *Auth) Revoke(ctx context.Context, hash string) error {
-	if err := a.db.DeleteKey(ctx, hash); err != nil {
-		return err
-	}
-	return a.keys.Delete(ctx, hash)
+	err := a.db.DeleteKey(ctx, hash)
+	return errors.Join(err, a.keys.Delete(ctx, hash)) // a failed write may still have committed
 }
 
 // RevokeAll revokes all keys of a user, without knowing their hashes. Repeat it after an error.
 func (a *Auth) RevokeAll(ctx context.Context, user string) error {
-	if err := a.db.IncrementGeneration(ctx, user); err != nil {
-		return err
-	}
-	return a.UserChanged(ctx, user)
+	err := a.db.IncrementGeneration(ctx, user)
+	return errors.Join(err, a.UserChanged(ctx, user))
 }
 
-// UserChanged must follow each commit that creates or deletes a user, or changes the user's permissions.
+// UserChanged must follow each write that creates or deletes a user, or changes the user's permissions. Pass it the
+// context of that write, and call it even if the write has failed.
 func (a *Auth) UserChanged(ctx context.Context, user string) error { return a.users.Delete(ctx, user) }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -128,6 +129,38 @@ func testRevocations(t *testing.T, fault func(*nearcachetest.Faults)) {
 	then(admin.UserChanged(t.Context(), "grace"), "")
 	if user, err := node.Check(t.Context(), "new", "read"); user != "ada" || err != nil {
 		t.Errorf("a key that was issued after RevokeAll gives %q, %v", user, err)
+	}
+}
+
+// A lostReply commits each write, and then reports a failure.
+type lostReply struct{ *database }
+
+func (db lostReply) DeleteKey(ctx context.Context, hash string) error {
+	return errors.Join(db.database.DeleteKey(ctx, hash), io.ErrUnexpectedEOF)
+}
+
+func (db lostReply) IncrementGeneration(ctx context.Context, id string) error {
+	return errors.Join(db.database.IncrementGeneration(ctx, id), io.ErrUnexpectedEOF)
+}
+
+func TestFailedRevocationInvalidates(t *testing.T) {
+	auth, err := NewAuth(nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{Prefixes: []string{"auth:"}}), lostReply{&database{
+		keys:  map[string]Key{Hash("a1"): {User: "ada"}, Hash("g1"): {User: "grace"}},
+		users: map[string]User{"ada": {Permissions: []string{"read"}}, "grace": {Permissions: []string{"read"}}},
+	}})
+	check(t, err)
+	for token, revoke := range map[string]func() error{
+		"a1": func() error { return auth.Revoke(t.Context(), Hash("a1")) },
+		"g1": func() error { return auth.RevokeAll(t.Context(), "grace") },
+	} {
+		_, err := auth.Check(t.Context(), token, "read")
+		check(t, err)
+		if err := revoke(); !errors.Is(err, io.ErrUnexpectedEOF) {
+			t.Errorf("revoking %s returned %v", token, err)
+		}
+		if _, err := auth.Check(t.Context(), token, "read"); !errors.Is(err, ErrDenied) {
+			t.Errorf("after its revocation, %s gives %v", token, err)
+		}
 	}
 }
 

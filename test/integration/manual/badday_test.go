@@ -33,7 +33,7 @@ var writingBlocks = []writingBlock{
 	{"docs/recipes.md", "config.Store =", []string{"storeRow", "removeRow"}, onPostgres, "setWriteThrough()"},
 	{"docs/recipes.md", "users.Update(", []string{"updateRow"}, onPostgres, "trimName(ctx context.Context) (err error)"},
 	{"docs/recipes.md", ".InvalidateTag(", []string{"tag"}, onFiles, "invalidateTenant(ctx context.Context) (err error)"},
-	{"docs/recipes.md", "greetings.Delete(", []string{"computedItem"}, onFiles, "deleteBoth(ctx context.Context) (err error)"},
+	{"docs/recipes.md", "func renameInBoth(", []string{"computedItem"}, onPostgres, ""},
 	{"docs/recipes.md", "func renew(", []string{"renewal"}, onFiles, ""},
 	{"docs/recipes.md", "func reload(", []string{"reloading"}, onFiles, ""},
 	{"docs/adopting.md", "users.Delete(", []string{"cacheAside"}, onFiles, "adopt(ctx context.Context) (err error)"},

@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -53,6 +54,7 @@ const (
 type day struct {
 	cancel, outage, secondWriter moment
 	lostReply                    bool // the commit succeeds, but returns an error
+	lateCommit                   bool // loaders see the commit only after the block has returned
 }
 
 var days = map[string]day{
@@ -74,7 +76,7 @@ type promise int
 const (
 	needsNoRepeat     promise = iota // the cache is right even after an error
 	hidesOutage                      // the same, and an outage causes no error
-	repeatAfterOutage                // only an outage causes an error, and the caller then repeats the block
+	repeatAfterOutage                // a cancellation causes no error; the caller repeats the block after an outage
 	repeatAfterError
 )
 
@@ -100,6 +102,8 @@ type world struct {
 	faults        *nearcachetest.Faults // between both nodes and Redis
 	cancelRequest context.CancelFunc
 	reached       moment
+	ownTimeout    time.Duration        // of a block that ignores the request's cancellation
+	oldRow        atomic.Pointer[User] // what loaders get until a late commit takes effect
 
 	second     *nearcache.Client
 	read       func(context.Context) (User, error) // on the second node
@@ -127,8 +131,31 @@ func newWorld(t *testing.T, day day, newSource func(*world) source) *world {
 	options.Redis.DialCtxFn = w.faults.Dial
 	client = redis.NewClient(t, options)
 	w.second = redis.NewClient(t, options)
-	config = nearcache.Config[User]{Name: "users", Prefix: "user:", TTL: time.Hour, Load: w.load, LoadTimeout: time.Minute}
+	config = nearcache.Config[User]{
+		Name: "users", Prefix: "user:", TTL: time.Hour, Load: w.beforeLateCommit(w.load), LoadTimeout: time.Minute,
+	}
 	return w
+}
+
+type loader = func(ctx context.Context, id string) (User, error)
+
+// beforeLateCommit hides a late commit from a loader until that commit takes effect.
+func (w *world) beforeLateCommit(load loader) loader {
+	return func(ctx context.Context, id string) (User, error) {
+		if old := w.oldRow.Load(); old != nil {
+			return *old, nil
+		}
+		return load(ctx, id)
+	}
+}
+
+// finishLateCommit lets the second node cache the old row after the block's invalidation. The commit then takes effect.
+func (w *world) finishLateCommit() {
+	time.Sleep(100 * time.Millisecond)
+	w.wantCached(oldName)
+	time.Sleep(400 * time.Millisecond)
+	w.oldRow.Store(nil)
+	time.Sleep(time.Second) // the node repeats the deletion
 }
 
 func (w *world) test(r recipe) {
@@ -146,6 +173,9 @@ func (w *world) test(r recipe) {
 	}
 	w.reached = afterCommit // a repeat meets no fault
 
+	if w.lateCommit {
+		w.finishLateCommit()
+	}
 	if w.outage != never {
 		w.endOutage()
 	}
@@ -167,7 +197,8 @@ func (w *world) test(r recipe) {
 }
 
 func (d day) excusesError(p promise) bool {
-	return d.cancel != never && p != repeatAfterOutage || d.outage != never && p != hidesOutage
+	cancelled := d.cancel != never && p != repeatAfterOutage
+	return cancelled || d.lateCommit || d.outage != never && p != hidesOutage
 }
 
 // commit surrounds the first node's commit with the day's faults.
@@ -178,7 +209,12 @@ func (w *world) commit(commit func() error) error {
 	w.reach(beforeCommit)
 	err := commit()
 	w.reach(afterCommit)
-	if w.lostReply {
+	switch {
+	case w.ownTimeout > 0 && w.lateCommit:
+		time.Sleep(w.ownTimeout)
+		synctest.Wait()
+		return context.DeadlineExceeded
+	case w.ownTimeout == 0 && w.lostReply:
 		return context.Canceled
 	}
 	return err
@@ -187,6 +223,9 @@ func (w *world) commit(commit func() error) error {
 // reach causes the faults of a moment. The second node then reads, and so undoes an invalidation that came too early.
 func (w *world) reach(now moment) {
 	w.reached = now
+	if w.lateCommit && now == beforeCommit {
+		w.oldRow.Store(&User{ID: 42, Name: oldName})
+	}
 	if w.cancel == now {
 		w.cancelRequest()
 	}

@@ -23,8 +23,8 @@ type (
 )
 
 var (
-	database          Database
-	greetings, logins *nearcache.Cache[User]
+	database Database
+	logins   *nearcache.Cache[User]
 )
 
 func tenantTags(string) []string { return []string{"tenant:acme"} }
@@ -65,7 +65,7 @@ func (w *world) withoutCommit(block func(context.Context) error) func(context.Co
 
 func tutorialRename(w *world) recipe {
 	w.openUsers()
-	return recipe{want: "new", run: w.withoutCommit(func(ctx context.Context) error {
+	return recipe{want: "new", promise: hidesOutage, run: w.withoutCommit(func(ctx context.Context) error {
 		return Rename(ctx, database, users, id, "new")
 	})}
 }
@@ -79,21 +79,6 @@ func cacheAside(w *world) recipe {
 	config.NoMarkers = true
 	w.watch(must(nearcache.New(w.second, config)), id)
 	return w.afterRename(needsNoRepeat, adopt)
-}
-
-func computedItem(w *world) recipe {
-	open := func(client *nearcache.Client, input *nearcache.Cache[User]) *nearcache.Cache[User] {
-		return must(nearcache.New(client, nearcache.Config[User]{
-			Name: "greetings", Prefix: "greeting:", TTL: time.Hour,
-			Load: func(ctx context.Context, id string) (User, error) { return input.Get(ctx, id) },
-		}))
-	}
-	input := w.openUsers()
-	greetings = open(client, users)
-	computed := open(w.second, input)
-	w.watch(computed, id)
-	w.invalidate = func(ctx context.Context) error { return errors.Join(input.Delete(ctx, id), computed.Delete(ctx, id)) }
-	return w.afterRename(repeatAfterOutage, deleteBoth)
 }
 
 func reloading(w *world) recipe {

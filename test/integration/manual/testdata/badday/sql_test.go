@@ -21,8 +21,9 @@ import (
 )
 
 var (
-	db  *sql.DB
-	orm *gorm.DB
+	db        *sql.DB
+	orm       *gorm.DB
+	greetings *nearcache.Cache[User]
 )
 
 func postgreSQL(t *testing.T) func(*world) source { return tableOn(sqltest.StartPostgres(t)) }
@@ -64,7 +65,7 @@ func sqlTransaction(w *world) recipe {
 }
 
 func gormSave(w *world) recipe {
-	config.Load, config.NotFound = nearcache.LoadKeyed(load), gorm.ErrRecordNotFound
+	config.Load, config.NotFound = w.beforeLateCommit(nearcache.LoadKeyed(load)), gorm.ErrRecordNotFound
 	return w.commitAndDelete("new", func(ctx context.Context) error { return save(ctx, &User{ID: 42, Name: "new"}) })
 }
 
@@ -90,16 +91,41 @@ func erasure(w *world) recipe {
 	return recipe{want: absent, promise: repeatAfterError, run: func(ctx context.Context) error { return erase(ctx, id) }}
 }
 
+func computedItem(w *world) recipe {
+	open := func(client *nearcache.Client, input *nearcache.Cache[User]) *nearcache.Cache[User] {
+		return must(nearcache.New(client, nearcache.Config[User]{
+			Name: "greetings", Prefix: "greeting:", TTL: time.Hour,
+			Load: func(ctx context.Context, id string) (User, error) { return input.Get(ctx, id) },
+		}))
+	}
+	input := w.openUsers()
+	greetings = open(client, users)
+	computed := open(w.second, input)
+	w.watch(computed, id)
+	w.invalidate = func(ctx context.Context) error { return errors.Join(input.Delete(ctx, id), computed.Delete(ctx, id)) }
+	w.ownTimeout = 5 * time.Second
+	return recipe{want: "new", promise: repeatAfterOutage, run: func(ctx context.Context) error {
+		return renameInBoth(ctx, id, "new")
+	}}
+}
+
+// wantBothErrors checks the error of a write to a missing row.
+func (w *world) wantBothErrors(call string, err error) {
+	w.Helper()
+	if !errors.Is(err, nearcache.ErrNotFound) || !errors.Is(err, sql.ErrNoRows) {
+		w.Errorf("%s of a missing user returned %v, which must match ErrNotFound and sql.ErrNoRows", call, err)
+	}
+}
+
 func storeRow(w *world) recipe {
+	config.NotFound = sql.ErrNoRows
 	setWriteThrough()
 	second := w.openUsers()
 	return recipe{
 		want: "new",
 		run:  func(ctx context.Context) error { return users.Set(ctx, id, User{Name: "new"}) },
 		finally: func() {
-			if err := users.Set(w.Context(), "43", User{Name: "nobody"}); !errors.Is(err, nearcache.ErrNotFound) {
-				w.Errorf("Set of a missing user returned %v", err)
-			}
+			w.wantBothErrors("Set", users.Set(w.Context(), "43", User{Name: "nobody"}))
 			if got := w.describe(second.Get(w.Context(), "43")); got != absent {
 				w.Errorf("a missing user is cached as %q", got)
 			}
@@ -114,7 +140,11 @@ func removeRow(w *world) recipe {
 }
 
 func updateRow(w *world) recipe {
+	config.NotFound = sql.ErrNoRows
 	setWriteThrough()
 	w.openUsers()
-	return recipe{want: "old", run: trimName}
+	return recipe{want: "old", run: trimName, finally: func() {
+		testutil.Check(w, users.Delete(w.Context(), id))
+		w.wantBothErrors("Update", trimName(w.Context()))
+	}}
 }
