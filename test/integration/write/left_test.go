@@ -110,3 +110,19 @@ func TestAbandonedWriteDoesNotUndoTheNextDeletion(t *testing.T) {
 		})
 	}
 }
+
+// A second DEL would let Delete return while the first is still on its way, and that one could erase the next Set.
+func TestSlowDeleteSendsOneCommand(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		cache := StringCache(t, Open(t, OptionsFor(server)), nil)
+		Check(t, cache.Delete(t.Context(), "opens the connection"))
+		before := Calls(t, server, "del")
+		server.DelayReplies(50 * time.Millisecond)
+		Check(t, cache.Delete(t.Context(), "k"))
+		server.DelayReplies(0)
+		if sent := Calls(t, server, "del") - before; sent != 1 {
+			t.Errorf("Delete sent %d commands", sent)
+		}
+	})
+}
