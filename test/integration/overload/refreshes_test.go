@@ -69,10 +69,42 @@ func TestHangingSourceParksNoGoroutines(t *testing.T) {
 				requests := len(lists.Filter(bodies, func(p weak.Pointer[requestBody]) bool { return p.Value() != nil }))
 				t.Logf("%d loads hang; the node keeps %d goroutines, %d requests and %d MiB more",
 					source.hung.Load(), goroutines, requests, bytes>>20)
+				if c.DetachedRefresh && requests > 0 {
+					t.Error("a detached refresh keeps context values")
+				}
 				if source.hung.Load() == 0 || goroutines > maxGoroutines || requests > maxRequests {
 					t.Errorf("want a hanging load, and at most %d goroutines and %d requests", maxGoroutines, maxRequests)
 				}
 			})
+		})
+	}
+}
+
+// A job reads more due keys than the limit of waiting readers, in a loop of Get, from a slow and healthy source.
+func TestLoopOverDueKeysIsLimitedOnlyByContextValues(t *testing.T) {
+	for name, detached := range map[string]bool{"DetachedRefresh": true, "with context values": false} {
+		RunVirtual(t, name, func(t *testing.T) {
+			var logs Logs
+			db, options := &source{took: 5 * ms}, OptionsFor(StartMemory(t))
+			options.Logger = logs.Logger()
+			client, keys := Open(t, options), Numbered("", 2500)
+			cache := NewCache(t, client, nearcache.Config[string]{
+				Load: db.load, TTL: time.Minute, StaleWhileRevalidate: time.Hour, DetachedRefresh: detached,
+			})
+			Check(t, cache.Warm(t.Context(), slices.Values(keys), nearcache.BulkOptions{}))
+			time.Sleep(2 * time.Minute)
+			for _, key := range keys {
+				Check(t, errorOf(cache.Get(context.WithValue(t.Context(), bodyKey{}, key), key)))
+			}
+			time.Sleep(10 * time.Second)
+
+			stats := StatsOf(client)
+			warnings := strings.Count(logs.String(), "set Config.LoadMany, or set Config.DetachedRefresh if the loader needs no")
+			refreshedAll := stats.Refreshes == uint64(len(keys)) && warnings == 0
+			refusedSome := stats.RefreshesRefused > 1 && warnings == 1
+			if refreshedAll != detached || refusedSome == detached {
+				t.Errorf("%d refreshes, %d refusals and %d warnings", stats.Refreshes, stats.RefreshesRefused, warnings)
+			}
 		})
 	}
 }
