@@ -22,6 +22,7 @@ const (
 	ShorteningTouch                       // Touch replaces a longer TTL with Config.TTL
 	PatternTag                            // InvalidateTag gets "tenant:*"
 	DoubledPrefix                         // a write gets "user:42" in place of "42"
+	LaggingUpdate                         // Update runs in a cache with Store and SourceLag
 )
 
 // MayWarn reports whether the warning of a mistake is neither logged nor excused.
