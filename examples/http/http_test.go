@@ -12,12 +12,15 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
 func TestMain(m *testing.M) { leakcheck.Main(m) }
@@ -229,6 +232,44 @@ func TestFailedSaveInvalidates(t *testing.T) {
 	if airport.Name != "Changi" || header.Get("Retry-After") == "" {
 		t.Errorf("SIN = %+v after a response with %v", airport, header)
 	}
+}
+
+// A lateDatabase returns when the request is cancelled, and leaves the commit to the test.
+type lateDatabase struct {
+	fileDatabase
+	hangUp func()
+}
+
+func (db lateDatabase) save(ctx context.Context, _ Airport) error {
+	db.hangUp()
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestLateCommitInvalidates(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		request, hangUp := context.WithCancel(t.Context())
+		defer hangUp()
+		db := lateDatabase{fileDatabase{t.TempDir()}, hangUp}
+		client := nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{Prefixes: []string{prefix}})
+		airports, err := newAirportCache(client, db)
+		testutil.Check(t, err)
+		wantName := func(want string) {
+			t.Helper()
+			if got, err := airports.Get(t.Context(), "SIN"); got.Name != want {
+				t.Errorf("SIN = %+v, %v; want the name %q", got, err, want)
+			}
+		}
+
+		routes := &api{airports: airports, database: db, logger: slog.New(slog.DiscardHandler)}
+		put := httptest.NewRequestWithContext(request, "PUT", "/airports/SIN", strings.NewReader(`{"name":"Changi"}`))
+		routes.handler().ServeHTTP(httptest.NewRecorder(), put)
+		synctest.Wait()
+		wantName("Singapore Changi")
+		testutil.Check(t, db.fileDatabase.save(t.Context(), Airport{IATA: "SIN", Name: "Changi"}))
+		time.Sleep(2 * time.Second)
+		wantName("Changi")
+	})
 }
 
 // A request that has committed can still invalidate after the signal.
