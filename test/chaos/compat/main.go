@@ -162,12 +162,28 @@ func leave(ctx context.Context, server *redistest.Server, programs map[string]st
 	if failed != nil || reply.Value != "from after" {
 		err = errors.Join(err, fmt.Errorf("an invalidated tag: %q, %v", reply.Value, failed)) //nolint:errorlint // it may be nil
 	}
+	err = errors.Join(err, deleteTagKey(ctx, server, second, invalidated))
 	err = errors.Join(err, shorten(ctx, server, lease))
 	reply, failed = second.do(ctx, pipe.Get, pipe.Loaded, key("lease"), "")
 	if failed != nil || reply.Value != "loaded at last" {
 		err = errors.Join(err, fmt.Errorf("a dead node's lease: %q, %v", reply.Value, failed)) //nolint:errorlint // it may be nil
 	}
 	return errors.Join(err, second.close())
+}
+
+// deleteTagKey checks the public format of a tag's Redis key: another program deletes it, and a node loads the tag's
+// item again.
+func deleteTagKey(ctx context.Context, server *redistest.Server, m *member, item string) error {
+	const value = "after the deletion of its tag's key"
+	err := errors.Join(
+		server.Command(ctx, "SET", pipe.SourceKey(pipe.Tagged, item), value).Error(),
+		server.Command(ctx, "DEL", "compat:tagged:tag:"+pipe.Tag(item)).Error(),
+	)
+	reply, failed := m.do(ctx, pipe.Fresh, pipe.Tagged, item, "")
+	if failed == nil && reply.Value != value {
+		failed = fmt.Errorf("after the deletion of a tag's key, the %s node reads %q", m.name, reply.Value)
+	}
+	return errors.Join(err, failed)
 }
 
 // shorten makes a lease end within a second. The lease must have an end already.

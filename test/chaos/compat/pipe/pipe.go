@@ -36,6 +36,9 @@ const Hang = "hang"
 // SourceKey names the key of Redis that is the source of a cache's item.
 func SourceKey(cache, key string) string { return "source:" + cache + ":" + key }
 
+// Tag gives ten keys of the cache Tagged one tag.
+func Tag(key string) string { return "tag " + key[:len(key)-1] }
+
 // The operations.
 const (
 	Get        = "get"
