@@ -12,12 +12,15 @@ import (
 func TestBadDays(t *testing.T) { testBadDays(t, "folder_test.go", onFiles) }
 
 // scripts/test-full leaves this test to the nightly run, because of its name.
-func TestBadDaysOnDatabases(t *testing.T) { testBadDays(t, "sql_test.go", onDatabases) }
+func TestBadDaysOnDatabases(t *testing.T) {
+	testBadDays(t, "sql_test.go", onDatabases, declaration(t, "docs/guide.md", "func newOrders("))
+}
 
 // testBadDays appends the writing blocks for some sources to a file in testdata/badday, and runs their recipes.
-func testBadDays(t *testing.T, file string, sources []string) {
+// more has further code that the recipes need.
+func testBadDays(t *testing.T, file string, sources []string, more ...string) {
 	const folder = "test/integration/manual/testdata/badday/"
-	parts := []string{read(t, folder+file)}
+	parts := append([]string{read(t, folder+file)}, more...)
 	recipes := make(map[string]string) // for each source, the elements of a map literal
 	for _, block := range writingBlocks {
 		if !slices.ContainsFunc(block.sources, func(source string) bool { return slices.Contains(sources, source) }) {
@@ -35,6 +38,18 @@ func testBadDays(t *testing.T, file string, sources []string) {
 		parts = append(parts, fmt.Sprintf(test, source, recipes[source]))
 	}
 	testPackage(t, map[string]string{"days_test.go": read(t, folder+"days_test.go"), file: strings.Join(parts, "\n")})
+}
+
+// declaration returns the Go block of a page that begins with a text.
+func declaration(t *testing.T, page, beginning string) string {
+	t.Helper()
+	for _, code := range matches("(?s)```go\n(.*?)```", read(t, page)) {
+		if strings.HasPrefix(code, beginning) {
+			return code
+		}
+	}
+	t.Fatalf("no block of %s begins with %q", page, beginning)
+	return ""
 }
 
 // declarations returns the block as top-level code. Of a whole file, it returns only the marked function.

@@ -25,10 +25,12 @@ var (
 var writingBlocks = []writingBlock{
 	{"docs/tutorial.md", "func Rename(", []string{"tutorialRename"}, onFiles, ""},
 	{"docs/guide.md", "func rename(", []string{"guideRename"}, onPostgres, ""},
+	{"docs/guide.md", "func addOrder(", []string{"listInsert", "listMove", "listRemove"}, onPostgres, ""},
 	{"docs/after-commit.md", "func write(", []string{"nestedWrite"}, onDatabases, ""},
 	{"docs/after-commit.md", "func renameInTransaction(", []string{"sqlTransaction"}, onDatabases, ""},
 	{"docs/after-commit.md", "func save(", []string{"gormSave"}, onDatabases, ""},
 	{"docs/after-commit.md", "func moveTeam(", []string{"gormCondition"}, onDatabases, ""},
+	{"docs/recipes.md", "func handleEvent(", []string{"binlogEvent"}, onFiles, ""},
 	{"docs/recipes.md", "func erase(", []string{"erasure"}, onPostgres, ""},
 	{"docs/recipes.md", "config.Store =", []string{"storeRow", "removeRow"}, onPostgres, "setWriteThrough()"},
 	{"docs/recipes.md", "users.Update(", []string{"updateRow"}, onPostgres, "trimName(ctx context.Context) (err error)"},
@@ -36,7 +38,8 @@ var writingBlocks = []writingBlock{
 	{"docs/recipes.md", "func renameInBoth(", []string{"computedItem"}, onPostgres, ""},
 	{"docs/recipes.md", "func renew(", []string{"renewal"}, onFiles, ""},
 	{"docs/recipes.md", "func reload(", []string{"reloading"}, onFiles, ""},
-	{"docs/adopting.md", "users.Delete(", []string{"cacheAside"}, onFiles, "adopt(ctx context.Context) (err error)"},
+	{"docs/adopting.md", "// replaces DEL", []string{"cacheAside"}, onFiles, "adopt(ctx context.Context) (err error)"},
+	{"docs/adopting.md", "func userChanged(", []string{"oldChannel"}, onFiles, ""},
 
 	// These blocks are not the write path of a service.
 	{page: "README.md", marker: "func main("},               // its database is a local variable; TestPrograms runs it

@@ -34,6 +34,7 @@ type program struct {
 	files   map[string]string
 	prints  string
 	console string
+	after   func(*testing.T) // makes further checks once the program has ended; optional
 }
 
 var (
@@ -71,10 +72,10 @@ func programsOf(page, text string) (programs []program) {
 var snippetPages = []struct {
 	name    string
 	wrapper string // the function around a block of statements: "init" runs the block, and "_" only compiles it
-}{{"guide", "init"}, {"recipes", "_"}, {"loaders", "_"}, {"adopting", "_"}, {"messages", "_"}}
+}{{"guide", "init"}, {"tuning", "init"}, {"recipes", "_"}, {"loaders", "_"}, {"adopting", "_"}, {"messages", "_"}}
 
 // snippetProgram appends the Go blocks of a page to its file in testdata, which declares the names that they use.
-// A block consists of either declarations or statements. It may use the page's named files, such as "// reloader.go".
+// A block consists of either declarations or statements, and may begin with imports. It may use the page's named files, such as "// reloader.go".
 func snippetProgram(t *testing.T, name, wrapper string) program {
 	t.Helper()
 	sources := make(map[string]string)
@@ -86,6 +87,10 @@ func snippetProgram(t *testing.T, name, wrapper string) program {
 		case head != nil && head[1] == "": // a program by itself
 		case head != nil:
 			sources[head[1]] = code
+		case strings.HasPrefix(code, "import ("):
+			imports, declarations, _ := strings.Cut(code, "\n)\n")
+			parts[0] = withImports(parts[0], imports+"\n)\n")
+			parts = append(parts, declarations)
 		case strings.HasPrefix(code, "func ") || strings.HasPrefix(code, "type "):
 			parts = append(parts, code)
 		default:
@@ -94,6 +99,11 @@ func snippetProgram(t *testing.T, name, wrapper string) program {
 	}
 	sources["main.go"] = strings.Join(parts, "\n")
 	return program{name: name, files: sources}
+}
+
+// withImports adds an import declaration to a file of package main.
+func withImports(source, imports string) string {
+	return strings.Replace(source, "package main\n", "package main\n\n"+imports, 1)
 }
 
 // usesOfVariables returns a line "_ = x" for each variable that the statements declare outside nested blocks.
@@ -145,7 +155,7 @@ func TestPrograms(t *testing.T) {
 	for _, page := range snippetPages {
 		programs = append(programs, snippetProgram(t, page.name, page.wrapper))
 	}
-	programs = append(programs, readmeProgram(t))
+	programs = append(programs, readmeMessages(t), readmeTraces(t))
 	module, commands := newModule(t), []string{}
 	for _, p := range programs {
 		address := redistest.Start(t, redistest.Config{}).Addr()
@@ -171,6 +181,9 @@ func TestPrograms(t *testing.T) {
 			}
 			if got := start(t, folder, binary).wait(t); p.prints != "" && got != p.prints {
 				t.Errorf("it prints\n%s\nand the page says\n%s", got, p.prints)
+			}
+			if p.after != nil {
+				p.after(t)
 			}
 		})
 	}

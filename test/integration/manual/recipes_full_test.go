@@ -9,10 +9,18 @@ import (
 	"testing"
 )
 
-// TestRecipes runs testdata/recipes_test.go against the code of docs/recipes.md.
-func TestRecipes(t *testing.T) {
-	files := snippetProgram(t, "recipes", "_").files
-	files["main_test.go"] = read(t, "test/integration/manual/testdata/recipes_test.go")
+func TestGuide(t *testing.T)    { testPage(t, "guide", "guide_test.go") }
+func TestRecipes(t *testing.T)  { testPage(t, "recipes", "recipes_test.go", "hotkey_test.go") }
+func TestAdopting(t *testing.T) { testPage(t, "adopting", "adopting_test.go") }
+
+// testPage runs test files from testdata against the code of a page. The tests find the page's text in page.md.
+func testPage(t *testing.T, page string, tests ...string) {
+	t.Helper()
+	files := snippetProgram(t, page, "_").files
+	files["page.md"] = read(t, "docs/"+page+".md")
+	for _, name := range tests {
+		files[name] = read(t, "test/integration/manual/testdata/"+name)
+	}
 	testPackage(t, files)
 }
 
@@ -26,5 +34,5 @@ func testPackage(t *testing.T, files map[string]string) {
 	for name, text := range files {
 		check(t, os.WriteFile(filepath.Join(module, name), []byte(text), 0o600))
 	}
-	goCommand(t, module, "test", "-vet=off")
+	t.Log(goCommand(t, module, "test", "-vet=off"))
 }

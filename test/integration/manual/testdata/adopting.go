@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -22,6 +23,7 @@ var (
 	options      nearcache.Options
 	client       *nearcache.Client
 	queryUser    func(ctx context.Context, id string) (User, error)
+	publishKey   func(ctx context.Context, id string) error
 	redisOptions *redis.Options
 	rdb          *redis.Client
 	option       rueidis.ClientOption

@@ -1,4 +1,4 @@
-// This program runs the blocks of the README's section "Messages and traces": see readmeProgram.
+// This program runs the blocks of the README's section "Messages and traces": see readmeMessages.
 package main
 
 import (
@@ -7,9 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"go.opentelemetry.io/otel"
-	"go.opentelemetry.io/otel/propagation"
-	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
 	"github.com/go-nearcache/nearcache"
@@ -27,19 +24,20 @@ func main() {
 	defer cancel()
 	options, err := nearcache.ParseURL("redis://127.0.0.1:6379")
 	check(err)
-	exporter := tracetest.NewInMemoryExporter()
 
-	// README block 3
+	// README: tracing
 
-	// README block 1
+	recorded := tracetest.NewInMemoryExporter()
+	tracers.RegisterSpanProcessor(sdktrace.NewSimpleSpanProcessor(recorded))
+
+	// README: reloader
 
 	// The reloader subscribes in the background, so it may miss the first messages.
 	version.Store(1)
 	for range time.Tick(10 * time.Millisecond) {
-		// README block 2
+		// README: publish
 
-		check(otel.GetTracerProvider().(*sdktrace.TracerProvider).ForceFlush(ctx))
-		reloaded, traced := config.Value().Version == 1, linksToPublisher(exporter.GetSpans())
+		reloaded, traced := config.Value().Version == 1, linksToPublisher(recorded.GetSpans())
 		if reloaded && traced {
 			break
 		}

@@ -63,6 +63,7 @@ var days = map[string]day{
 	"cancelled before the commit": {cancel: beforeCommit},
 	"cancelled during the commit": {cancel: afterCommit, lostReply: true},
 	"cancelled after the commit":  {cancel: afterCommit},
+	"the commit comes late":       {cancel: afterCommit, lostReply: true, lateCommit: true},
 	"Redis is down":               {outage: beforeCall},
 	"Redis fails at the commit":   {outage: afterCommit},
 	"cancelled without Redis":     {cancel: afterCommit, outage: afterCommit},
@@ -127,7 +128,7 @@ func newWorld(t *testing.T, day day, newSource func(*world) source) *world {
 	w := &world{T: t, day: day, faults: nearcachetest.NewFaults(t)}
 	w.source = newSource(w)
 	redis := nearcachetest.NewRedis(t)
-	options := nearcache.Options{Prefixes: []string{"user:", "profile:", "greeting:"}}
+	options := nearcache.Options{Prefixes: []string{"user:", "profile:", "greeting:", "orders:"}}
 	options.Redis.DialCtxFn = w.faults.Dial
 	client = redis.NewClient(t, options)
 	w.second = redis.NewClient(t, options)

@@ -23,8 +23,10 @@ type (
 )
 
 var (
-	database Database
-	logins   *nearcache.Cache[User]
+	database   Database
+	db         binlogSource
+	logins     *nearcache.Cache[User]
+	publishKey func(ctx context.Context, id string) error
 )
 
 func tenantTags(string) []string { return []string{"tenant:acme"} }
@@ -57,8 +59,10 @@ func (w *world) afterRename(p promise, block func(context.Context) error) recipe
 // withoutCommit causes all faults before a block that has no commit to intercept.
 func (w *world) withoutCommit(block func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
-		w.reach(beforeCommit)
-		w.reach(afterCommit)
+		if w.reached != afterCommit { // a repeat meets no fault
+			w.reach(beforeCommit)
+			w.reach(afterCommit)
+		}
 		return block(ctx)
 	}
 }
@@ -79,6 +83,44 @@ func cacheAside(w *world) recipe {
 	config.NoMarkers = true
 	w.watch(must(nearcache.New(w.second, config)), id)
 	return w.afterRename(needsNoRepeat, adopt)
+}
+
+// The old nodes must get their message on every day.
+func oldChannel(w *world) recipe {
+	w.openUsers()
+	published := false
+	publishKey = func(ctx context.Context, _ string) error {
+		published = ctx.Err() == nil
+		return ctx.Err()
+	}
+	r := w.afterRename(needsNoRepeat, func(ctx context.Context) error { return userChanged(ctx, users, id) })
+	r.finally = func() {
+		if !published {
+			w.Error("the old nodes got no message")
+		}
+	}
+	return r
+}
+
+// A binlogSource stands in for a MySQL server that has sent an event, and makes its row visible only 1.5 s later.
+type binlogSource struct{ *world }
+
+// ExecContext waits for the event's transaction. Meanwhile the second node caches the old row.
+func (s binlogSource) ExecContext(ctx context.Context, _ string, _ ...any) (sql.Result, error) {
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	_, _ = s.read(ctx)
+	time.Sleep(1500 * time.Millisecond)
+	return nil, s.rename("new")
+}
+
+func binlogEvent(w *world) recipe {
+	w.openUsers()
+	db = binlogSource{w}
+	return recipe{want: "new", promise: repeatAfterError, run: w.withoutCommit(func(ctx context.Context) error {
+		return handleEvent(ctx, "a GTID", []string{"user:" + id})
+	})}
 }
 
 func reloading(w *world) recipe {

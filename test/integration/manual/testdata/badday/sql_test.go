@@ -23,7 +23,9 @@ import (
 var (
 	db        *sql.DB
 	orm       *gorm.DB
+	direct    *gorm.DB // meets no fault
 	greetings *nearcache.Cache[User]
+	orders    *nearcache.Tagged[[]Order]
 )
 
 func postgreSQL(t *testing.T) func(*world) source { return tableOn(sqltest.StartPostgres(t)) }
@@ -33,7 +35,7 @@ func mariaDB(t *testing.T) func(*world) source { return tableOn(sqltest.StartMar
 func tableOn(server sqltest.Server) func(*world) source {
 	return func(w *world) source {
 		db, orm = server.Open(w.T, w.commit)
-		_, direct := server.Open(w.T, nil)
+		_, direct = server.Open(w.T, nil)
 		testutil.Check(w, direct.Migrator().DropTable(&User{}))
 		testutil.Check(w, direct.Migrator().CreateTable(&User{}))
 		testutil.Check(w, direct.Create(&User{ID: 42, Name: oldName}).Error)
@@ -58,6 +60,61 @@ func (w *world) commitAndDelete(want string, block func(context.Context) error) 
 
 func guideRename(w *world) recipe {
 	return w.commitAndDelete("new", func(ctx context.Context) error { return rename(ctx, id, "new") })
+}
+
+type Order struct{ ID, Customer string }
+
+// changeList returns the recipe of a block that changes the orders of the customers 7 and 8. At first, 7 has one order,
+// and 8 has an empty page. The world sees both pages as the name of one user.
+func (w *world) changeList(want string, block func(context.Context) error) recipe {
+	first := Order{ID: oldName, Customer: "7"}
+	testutil.Check(w, direct.Migrator().DropTable(&Order{}))
+	testutil.Check(w, direct.Migrator().CreateTable(&Order{}))
+	testutil.Check(w, direct.Create(&first).Error)
+	loadPage := func(_ context.Context, key string) (page []Order, err error) {
+		customer, _, _ := strings.Cut(key, ":")
+		if w.oldRow.Load() != nil {
+			return slices.DeleteFunc([]Order{first}, func(o Order) bool { return o.Customer != customer }), nil
+		}
+		err = direct.Order("length(id)").Find(&page, "customer = ?", customer).Error
+		return page, err
+	}
+	asUser := func(ctx context.Context, get func(context.Context, string) ([]Order, error)) (User, error) {
+		var names []string
+		seven, err7 := get(ctx, "7:1")
+		for _, order := range seven {
+			names = append(names, order.ID)
+		}
+		eight, err8 := get(ctx, "8:1")
+		for _, order := range eight {
+			names = append(names, "8 has"+order.ID)
+		}
+		return User{Name: strings.Join(names, ",")}, errors.Join(err7, err8)
+	}
+
+	writer := client
+	client = w.second // newOrders uses this variable
+	second := must(newOrders(loadPage))
+	client = writer
+	orders = must(newOrders(loadPage))
+	cachedPage := func(ctx context.Context, key string) ([]Order, error) { return second.Get(ctx, key) }
+	w.read = func(ctx context.Context) (User, error) { return asUser(ctx, cachedPage) }
+	w.invalidate = func(ctx context.Context) error { return second.InvalidateTag(ctx, "customer:7") }
+	w.load = func(ctx context.Context, _ string) (User, error) { return asUser(ctx, loadPage) }
+	w.rename = func(name string) error { return direct.Create(&Order{ID: name, Customer: "7"}).Error }
+	return recipe{run: block, want: want, promise: hidesOutage}
+}
+
+func listInsert(w *world) recipe {
+	return w.changeList("new,"+oldName, func(ctx context.Context) error { return addOrder(ctx, "new", "7") })
+}
+
+func listMove(w *world) recipe {
+	return w.changeList("8 has"+oldName, func(ctx context.Context) error { return moveOrder(ctx, oldName, "7", "8") })
+}
+
+func listRemove(w *world) recipe {
+	return w.changeList("", func(ctx context.Context) error { return removeOrder(ctx, oldName, "7") })
 }
 
 func sqlTransaction(w *world) recipe {
