@@ -29,6 +29,22 @@ var slowProbe = scenario{[]string{"LoadTimeout 2s"}, []step{
 	{after: 300 * ms, do: getItem, node: 1, deadline: 400 * ms},
 }}
 
+// behindSlowStore is slowProbe behind the marker of a write.
+var behindSlowStore = scenario{[]string{"Store and Remove", "LoadTimeout 2s"}, []step{
+	{do: crawlSource, lasts: 1000 * ms},
+	{do: set},
+	{after: 10 * ms, do: getItem, node: 1},
+	{after: 10 * ms, do: getItem, node: 1, deadline: 400 * ms},
+}}
+
+// committedLate caches the old row between a deletion and its commit, and reads twice after the repeat.
+var committedLate = scenario{steps: []step{
+	{do: invalidate, commitsAfter: 300 * ms},
+	{after: 10 * ms, do: getItem, node: 1},
+	{after: 2100 * ms, do: getItem, node: 1},
+	{after: 3000 * ms, do: getItem, node: 1},
+}}
+
 // behindSilentNode has a hedged load fail, while the first one runs on a node that has lost Redis.
 var behindSilentNode = scenario{[]string{"LoadTimeout 2s"}, []step{
 	{do: crawlSource, lasts: 5 * ms},

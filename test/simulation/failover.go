@@ -93,7 +93,7 @@ func (h *history) afterLosses(r *read, w *write) *write {
 // repeats reports whether a node must repeat the invalidation of a lost write. Its cache must have Load or LoadMany,
 // and stay open. Plain writes, deletions by prefix and other programs' writes are not repeated.
 func (h *history) repeats(w *write, l *loss) bool {
-	invalidates := slices.Contains([]action{invalidate, remove, invalidateKey, forget, invalidateTag}, w.do)
+	invalidates := slices.Contains(repeatable, w.do)
 	closed := slices.ContainsFunc(h.events, func(e *event) bool {
 		return e.do == reopenCache && e.node == w.node && e.overlaps(w.began.at, l.repeated.at)
 	})

@@ -34,6 +34,9 @@ func (s style) race(t *rapid.T) []step {
 	if r.of(r.target.cache).sourced() && oneIn(t, 4) {
 		return r.slowLoad()
 	}
+	if r.of(r.target.cache).coversLateCommit(invalidate) && oneIn(t, 8) {
+		return r.lateCommit()
+	}
 	if r.requiresBus() && oneIn(t, 3) {
 		return r.onBus()
 	}

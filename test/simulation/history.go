@@ -85,6 +85,8 @@ type call struct {
 	reads    []*read
 	writes   []*write
 
+	repeatDue time.Duration // when the node may repeat the deletions of a cancelled write, or 0
+
 	requested moment // when the request of a read began, if its Guard reported no error; otherwise zero
 	responded moment // when the user got the response of a write
 }
@@ -236,10 +238,10 @@ func (h *history) calm(from, to time.Duration) bool {
 	return !h.affected(everyNode, from, to, disturbances...)
 }
 
-// writesWithin counts the writes of an item whose calls come near a period.
+// writesWithin counts the writes of an item whose calls or repeats come near a period.
 func (h *history) writesWithin(i item, from, to time.Duration) (n int) {
 	for _, w := range h.items[i].writes[1:] {
-		if w.overlaps(from-h.margin(), to) {
+		if w.overlaps(from-h.margin(), to) || h.repeatedWithin(w.call, from, to) {
 			n++
 		}
 	}

@@ -32,6 +32,8 @@ type step struct {
 	ttl      time.Duration // of a write; 0: the cache's
 	thenRead bool          // the writer reads the items as soon as the write has returned
 
+	commitsAfter time.Duration // more than 0: the request of a write is cancelled, and its commit follows the deletion
+
 	dataloader    bool // the queries of the loads that this read starts end with its context
 	inTransaction bool // the context of the read has a transaction
 
@@ -178,6 +180,7 @@ func (s step) String() string {
 	add(s.cancel, "cancel: %v", true)
 	duration("ttl", s.ttl)
 	add(s.thenRead, "thenRead: %v", true)
+	duration("commitsAfter", s.commitsAfter)
 	add(s.dataloader, "dataloader: %v", true)
 	add(s.inTransaction, "inTransaction: %v", true)
 	add(s.repeat != 0, "repeat: %d", s.repeat)

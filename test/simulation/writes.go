@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
 
 // write changes items by one of the documented recipes.
@@ -37,6 +38,10 @@ func (w *world) change(ctx context.Context, c *call) {
 	}
 	w.beginCall(c)
 	w.record(func(now moment) { w.planWrites(c, now) })
+	if c.commitsAfter > 0 {
+		w.changeLate(ctx, c)
+		return
+	}
 	if w.sourced() && !w.storesThrough(c.do) {
 		for _, i := range c.items() {
 			w.commit(c, i.key)
@@ -52,6 +57,9 @@ func (w *world) change(ctx context.Context, c *call) {
 		if err == nil { // otherwise another node may derive the item again from the old input
 			w.finishWrites(c, 1, derivedErr)
 		}
+	}
+	if send.Expired(ctx) || errors.Is(err, context.DeadlineExceeded) {
+		w.noteRepeat(c)
 	}
 	w.record(func(now moment) { c.ended, c.err = now, err })
 }
@@ -77,6 +85,9 @@ func (w *world) allowedWrite(s step) step {
 		s.do == garble && s.cache != mirrored ||
 		s.do == writeDirectly && (w.tagged || !w.redis || w.requiresBus()) { // under RequireBus, other programs' writes are an exclusion
 		s.do, s.ttl = invalidate, 0
+	}
+	if !w.coversLateCommit(s.do) {
+		s.commitsAfter = 0
 	}
 	return s
 }
