@@ -38,11 +38,11 @@ var behindSlowStore = scenario{[]string{"Store and Remove", "LoadTimeout 2s"}, [
 }}
 
 // committedLate caches the old row between a deletion and its commit, and reads twice after the repeat.
-var committedLate = scenario{steps: []step{
+var committedLate = scenario{[]string{"TTL 1m"}, []step{
 	{do: invalidate, commitsAfter: 300 * ms},
 	{after: 10 * ms, do: getItem, node: 1},
-	{after: 2100 * ms, do: getItem, node: 1},
-	{after: 3000 * ms, do: getItem, node: 1},
+	{after: 4000 * ms, do: getItem, node: 1},
+	{after: 1000 * ms, do: getItem, node: 1},
 }}
 
 // behindSilentNode has a hedged load fail, while the first one runs on a node that has lost Redis.
