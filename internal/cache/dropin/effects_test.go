@@ -52,3 +52,24 @@ func TestExemptions(t *testing.T) {
 		}
 	}
 }
+
+// A value, a member or a channel may be spelled like a cached key. A script or an unknown command may use it as a key.
+func TestOnlyKeysAreEvicted(t *testing.T) {
+	for command, want := range map[string]string{
+		"PFADD visitors user:1":        "",
+		"geoadd user:2 13 52 user:1":   "user:2",
+		"BF.ADD seen user:1":           "",
+		"MSET last user:1 user:2 v":    "user:2",
+		"SMOVE online offline user:1":  "",
+		"PUBSUB NUMSUB user:1":         "",
+		"DEBUG OBJECT user:1":          "",
+		"EVAL script 1 user:2 user:1":  "user:2 user:1",
+		"MODULE.COMMAND user:2 user:1": "user:2 user:1",
+	} {
+		var e Effects
+		e.Add(strings.Fields(command), []string{"user:"})
+		if got := strings.Join(e.Keys(), " "); got != want {
+			t.Errorf("%s names the keys %q, want %q", command, got, want)
+		}
+	}
+}
