@@ -20,6 +20,7 @@ import (
 type programClient struct {
 	read              func(name string, args ...string) // a cacheable command
 	readEach          func(keys []string)               // a pipeline of GETs
+	getAndDelete      func(key string)                  // a pipeline of GET and DEL
 	send              func(name, key string, args ...string)
 	publishAndReceive func()
 	close             func()
@@ -69,6 +70,13 @@ func (s site) openGoRedis(ctx context.Context, t *testing.T, m *meter, dropIn bo
 			for _, key := range keys {
 				pipe.Get(ctx, key)
 			}
+			_, err := pipe.Exec(ctx)
+			check(t, err, redis.Nil)
+		},
+		getAndDelete: func(key string) {
+			pipe := rdb.Pipeline()
+			pipe.Get(ctx, key)
+			pipe.Del(ctx, key)
 			_, err := pipe.Exec(ctx)
 			check(t, err, redis.Nil)
 		},
@@ -122,6 +130,11 @@ func (s site) openRueidis(ctx context.Context, t *testing.T, m *meter, dropIn bo
 				commands = append(commands, rueidis.CT(c.B().Get().Key(key).Cache(), time.Hour))
 			}
 			for _, result := range c.DoMultiCache(ctx, commands...) {
+				check(t, result.Error(), rueidis.Nil)
+			}
+		},
+		getAndDelete: func(key string) {
+			for _, result := range c.DoMulti(ctx, c.B().Get().Key(key).Build(), c.B().Del().Key(key).Build()) {
 				check(t, result.Error(), rueidis.Nil)
 			}
 		},

@@ -70,12 +70,18 @@ func (s site) measure(t *testing.T, p program, dropIn bool) programCost {
 	}
 	commands, roundTrips := s.commands(t), m.roundTrips.Load()
 	p.run(c, measurement)
+	if lone := m.loneDeletes.Load(); lone > 0 {
+		t.Errorf("%d pipelines of GET and DEL have reached Redis without their GET", lone)
+	}
 	return programCost{m.roundTrips.Load() - roundTrips, s.commands(t) - commands}
 }
 
 // A meter counts the round trips that a program waits for. Those are all on its data connections, and two for each fence
 // that runs with the program's context.
-type meter struct{ roundTrips atomic.Int64 }
+type meter struct {
+	roundTrips  atomic.Int64
+	loneDeletes atomic.Int64 // writes to a connection that have a DEL but no GET; programs send no such pipeline
+}
 
 // callerKey marks the program's context.
 type callerKey struct{}
@@ -98,12 +104,21 @@ func (c *meteredConn) Write(data []byte) (int, error) {
 	if bytes.Contains(data, []byte("\r\nBCAST\r\n")) {
 		c.tracks.Store(true)
 	}
+	if hasCommand(data, "DEL") && !hasCommand(data, "GET") {
+		c.meter.loneDeletes.Add(1)
+	}
 	isPing := string(data) == "*1\r\n$4\r\nPING\r\n"
 	waited := c.waiting.Swap(true)
 	if !waited && !isPing && !c.tracks.Load() {
 		c.meter.roundTrips.Add(1)
 	}
 	return c.Conn.Write(data)
+}
+
+// hasCommand reports whether data has a command on one of the program's values, in upper or lower case.
+func hasCommand(data []byte, name string) bool {
+	has := func(name string) bool { return bytes.Contains(data, []byte("\r\n"+name+"\r\n")) }
+	return bytes.Contains(data, []byte("}value:")) && (has(name) || has(strings.ToLower(name)))
 }
 
 func (c *meteredConn) Read(buffer []byte) (int, error) {

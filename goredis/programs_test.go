@@ -45,11 +45,12 @@ const (
 	takeLock
 	popJob
 	receiveMessage
+	takeValue
 	actions
 )
 
 var actionNames = [actions]string{
-	"GET", "EXISTS+GET", "MGET", "pipeline", "HGETALL", "HGET", "SET", "HSET", "lock", "pop", "message",
+	"GET", "EXISTS+GET", "MGET", "pipeline", "HGETALL", "HGET", "SET", "HSET", "lock", "pop", "message", "GET+DEL",
 }
 
 // A program repeats one request, whose steps choose their keys at random.
@@ -88,6 +89,9 @@ func generateProgram(seed uint64) program {
 		for range oneOf(random, 1, 1, 2, 3, 10) {
 			p.request = append(p.request, read)
 		}
+	}
+	if random.IntN(3) == 0 {
+		p.request = append(p.request, takeValue)
 	}
 	return p
 }
@@ -183,6 +187,9 @@ func (p program) step(c *programClient, a action, item int, choose func() int, v
 		c.send("LPOP", "jobs")
 	case receiveMessage:
 		c.publishAndReceive()
+	case takeValue:
+		c.getAndDelete(key)
+		c.send("SET", key, value)
 	}
 }
 
