@@ -3,6 +3,8 @@ package goredis
 import (
 	"slices"
 	"testing"
+
+	"github.com/redis/go-redis/v9"
 )
 
 // imitate changes a name that this package expects in go-redis, and repeats the self-test.
@@ -47,3 +49,6 @@ func ScanChannels(stream string, pieceSize int) []string {
 	}
 	return found
 }
+
+// HookOf returns the hook that Attach has added.
+func HookOf(near *Near) redis.Hook { return near.hook }
