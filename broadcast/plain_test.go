@@ -54,9 +54,11 @@ func TestPlainMessageIsRefusedByDefault(t *testing.T) {
 		network, _, bus := pair(t, broadcast.NetworkOptions{})
 		r := broadcasttest.NewRecorder(nil)
 		subscribe(t, bus, r.Handler())
-		sendPlain(t, network, "ada")
-		if foreign := bus.Stats().Refused.Foreign; foreign != 1 || len(r.Messages())+len(r.Gaps()) > 0 {
-			t.Errorf("got %v, %v and %d refusals, want only one refusal", r.Messages(), r.Gaps(), foreign)
+		for _, payload := range []string{"ada", "nc", "nchen", "nc is the beginning of a text as long as a frame"} {
+			sendPlain(t, network, payload)
+		}
+		if foreign := bus.Stats().Refused.Foreign; foreign != 4 || len(r.Messages())+len(r.Gaps()) > 0 {
+			t.Errorf("got %v, %v and %d refusals, want only four refusals", r.Messages(), r.Gaps(), foreign)
 		}
 	})
 }

@@ -237,10 +237,11 @@ func (s *suite) badFrames() {
 
 	raw := s.harness.Transport(s)
 	s.Cleanup(func() { _ = raw.Close(context.Background()) })
-	future := append([]byte("nc\x7f"), make([]byte, 64)...)
+	future := append([]byte("nc\x1f"), make([]byte, 64)...) // the highest version that a frame can have
+	text := append([]byte("nc\x20"), make([]byte, 64)...)
 	corrupted := append([]byte("nc\x01\x01"), make([]byte, 64)...)
 	for _, frame := range [][]byte{
-		[]byte("hello"), {0}, []byte(`{"json": true}`), // not frames of this library
+		[]byte("hello"), {0}, []byte(`{"json": true}`), text, // not frames of this library
 		[]byte("nc\x01"), // truncated
 		future,
 		corrupted,
@@ -251,7 +252,7 @@ func (s *suite) badFrames() {
 	r.AwaitPayload(s, s.config.Patience, "after")
 	r.Await(s, s.config.Patience, "counts of the bad frames", func() bool {
 		refused := subscriber.Stats().Refused
-		return refused.Foreign >= 3 && refused.Truncated >= 1 && refused.Future >= 1 && refused.Corrupted >= 1
+		return refused.Foreign >= 4 && refused.Truncated >= 1 && refused.Future >= 1 && refused.Corrupted >= 1
 	})
 	r.Await(s, s.config.Patience, "three gaps for unreadable frames", func() bool {
 		unreadable := 0
