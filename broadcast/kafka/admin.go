@@ -31,6 +31,7 @@ type view struct {
 	start, end int64
 	epoch      int32 // the leader epoch that ListOffsets returned with the end offset
 	leader     int32
+	partitions int32 // how many partitions the topic has
 }
 
 var (
@@ -114,6 +115,7 @@ func identify(ctx context.Context, client kmsg.Requestor, topics []string, answe
 	for _, about := range response.Topics {
 		if about.Topic != nil {
 			a := answer{view: view{id: about.TopicID, leader: -1}, err: kerr.ErrorForCode(about.ErrorCode), unread: true}
+			a.partitions = int32(len(about.Partitions))
 			for _, p := range about.Partitions {
 				if p.Partition == partition {
 					a.leader = p.Leader
@@ -130,21 +132,12 @@ func listOffsets(
 	ctx context.Context, client kmsg.Requestor, answers map[string]answer, at int64,
 	note func(*answer, kmsg.ListOffsetsResponseTopicPartition),
 ) {
-	request := kmsg.NewPtrListOffsetsRequest()
-	request.ReplicaID = -1
-	// Keep this timeout short. Brokers use it only for tiered storage, but franz-go waits that long for an unresponsive
-	// broker, and Metadata requests queue behind this request.
-	request.TimeoutMillis = 1000
+	request := newOffsetsRequest()
 	for topic, a := range answers {
 		if a.err != nil {
 			continue
 		}
-		askedPartition := kmsg.NewListOffsetsRequestTopicPartition()
-		askedPartition.Partition, askedPartition.Timestamp = partition, at
-		asked := kmsg.NewListOffsetsRequestTopic()
-		asked.Topic = topic
-		asked.Partitions = append(asked.Partitions, askedPartition)
-		request.Topics = append(request.Topics, asked)
+		request.Topics = append(request.Topics, offsetsAt(topic, at, partition))
 		a.err = errSilent
 		answers[topic] = a
 	}
@@ -167,6 +160,27 @@ func listOffsets(
 			}
 		}
 	}
+}
+
+func newOffsetsRequest() *kmsg.ListOffsetsRequest {
+	request := kmsg.NewPtrListOffsetsRequest()
+	request.ReplicaID = -1
+	// Keep this timeout short. Brokers use it only for tiered storage, but franz-go waits that long for an unresponsive
+	// broker, and Metadata requests queue behind this request.
+	request.TimeoutMillis = 1000
+	return request
+}
+
+// offsetsAt returns the entry of a ListOffsets request that asks for the offsets of partitions at a timestamp.
+func offsetsAt(topic string, at int64, partitions ...int32) kmsg.ListOffsetsRequestTopic {
+	asked := kmsg.NewListOffsetsRequestTopic()
+	asked.Topic = topic
+	for _, p := range partitions {
+		askedPartition := kmsg.NewListOffsetsRequestTopicPartition()
+		askedPartition.Partition, askedPartition.Timestamp = p, at
+		asked.Partitions = append(asked.Partitions, askedPartition)
+	}
+	return asked
 }
 
 // tryFetch checks that the topics in answers are readable, with a Fetch at each end offset. Only a Fetch needs the Read

@@ -20,15 +20,16 @@ const (
 	stuckAfter    = 5 * time.Second        // a listener that gets none of its unread records this long is restarted
 )
 
-// subscriber consumes all topics with one franz-go client, and runs two goroutines. run polls the client and updates
+// subscriber consumes all topics with one franz-go client, and runs three goroutines. run polls the client and updates
 // the listeners. inspectAll fetches the topics' IDs and offsets, periodically and after a failure. That check is needed
-// because the client reports neither a recreated topic nor its own lag.
+// because the client reports neither a recreated topic nor its own lag. watchPartitions looks for misplaced records.
 type subscriber struct {
 	transport *transport
 	client    *kgo.Client
 	health    *health
 	amiss     background.Signal // makes inspectAll check the topics' offsets at once
 	unsettled atomic.Bool       // a listener is disconnected, or has had a fetch error
+	inspected chan *inspection  // passes inspections to watchPartitions, unless that is still busy
 
 	mu        sync.RWMutex // read-locked while a receiver is called, so that forget waits for the call
 	listeners map[string]*listener
@@ -52,7 +53,7 @@ type inspection struct {
 
 func newSubscriber(t *transport) *subscriber {
 	s := &subscriber{
-		transport: t, amiss: background.NewSignal(),
+		transport: t, amiss: background.NewSignal(), inspected: make(chan *inspection, 1),
 		listeners: make(map[string]*listener), consumed: make(map[string]bool),
 	}
 	s.health = newHealth(kmsg.Fetch.Int16(), &t.known, s.tellLoss)
@@ -70,6 +71,7 @@ func (s *subscriber) add(l *listener) error {
 		if !s.transport.running.Go(s.run) || !s.transport.running.Go(s.inspectAll) {
 			return broadcast.ErrClosed
 		}
+		s.transport.running.Go(s.watchPartitions)
 		if s.transport.group != nil {
 			s.transport.running.Go(s.showLag)
 		}
@@ -273,6 +275,8 @@ func (s *subscriber) inspectAll() {
 		}
 		if s.unsettled.Load() {
 			s.transport.tryFetch(s.transport.ctx, found.answers)
+		} else {
+			s.offer(found)
 		}
 		s.wake(func() { s.found = found })
 	}
