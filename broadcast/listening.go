@@ -31,6 +31,7 @@ func (r *receiver) join(ctx context.Context, s *Subscription) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	s.listener = r.listener
 	s.since = time.Now()
 	s.live.Store(!r.down)
 	if r.down {

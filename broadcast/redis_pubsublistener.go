@@ -124,7 +124,7 @@ func (l *pubSubListener) confirm() {
 // cutOff handles a failed or lost subscription, and reports an open gap. Before the first confirmation it reports no
 // gap, but a permanent error makes Listen fail.
 func (l *pubSubListener) cutOff(cause error) {
-	cause = redisError(cause)
+	cause = l.transport.secrets.Redact(redisError(cause))
 	l.trouble.Store(&cause)
 	switch {
 	case l.ctx.Err() != nil:
@@ -135,6 +135,9 @@ func (l *pubSubListener) cutOff(cause error) {
 		l.settle(cause)
 	}
 }
+
+// DownCause implements explainer.
+func (l *pubSubListener) DownCause() error { return *l.trouble.Load() }
 
 func (l *pubSubListener) settle(outcome error) {
 	select {

@@ -34,6 +34,7 @@ type streamListener struct {
 	gaps      uint64   // number of gaps reported; a change invalidates the reads in flight
 	verify    bool     // entries may have been trimmed, so the next read must check with XINFO STREAM
 	down      bool     // an open gap has been reported
+	trouble   error    // the last cause passed to lost
 	fencing   bool     // a fence is reading
 	meanwhile []string // IDs of the data entries delivered since the fence's read began
 }
@@ -195,9 +196,18 @@ func entryFrame(entry rueidis.XRangeSlice) []byte {
 	return frameBytes(entry.FieldValues[at].Value)
 }
 
-func (l *streamListener) lost() {
+// DownCause implements explainer.
+func (l *streamListener) DownCause() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	return l.transport.secrets.Redact(l.trouble)
+}
+
+// lost records a failed read, and opens a gap.
+func (l *streamListener) lost(cause error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.trouble = cause
 	l.verify = true
 	if !l.down {
 		l.down = true

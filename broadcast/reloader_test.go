@@ -149,6 +149,52 @@ func TestReloaderWaitsForAnOverdueLoad(t *testing.T) {
 	})
 }
 
+func TestOverdueReloadCountsOnceAndLogsItsError(t *testing.T) {
+	withReloader(t, func(t *testing.T, r *reloadTest) {
+		r.start(reloaderOptions{})
+		r.onLoad(func(context.Context) error {
+			r.onLoad(context.Context.Err)
+			time.Sleep(time.Minute)
+			return errors.New("no such table")
+		})
+		publish(t, r.other, "")
+		time.Sleep(2 * time.Minute)
+		r.expect(4, "")
+		r.logged.expect(t, 1, "still running")
+		r.logged.expect(t, 1, "no such table")
+		if failures := r.bus.Stats().HandlerErrors; failures != 1 {
+			t.Errorf("one reload counts as %d failures", failures)
+		}
+	})
+}
+
+// A replaying transport hands its receiver to the test, which reports the gaps of a broker with replay.
+type replaying struct {
+	broadcast.Transport
+	receivers chan broadcast.Receiver
+}
+
+func (r replaying) Listen(ctx context.Context, topic string, receiver broadcast.Receiver) (broadcast.Listener, error) {
+	r.receivers <- receiver
+	return r.Transport.Listen(ctx, topic, receiver)
+}
+
+// A replay cannot deliver the message of a Publish that has failed during the outage.
+func TestReloaderReloadsOnceAfterAReplay(t *testing.T) {
+	withReloader(t, func(t *testing.T, r *reloadTest) {
+		transport := replaying{r.network.Transport(), make(chan broadcast.Receiver, 1)}
+		r.bus = newBus(t, broadcast.Options{Transport: transport})
+		r.start(reloaderOptions{})
+		receiver := <-transport.receivers
+		receiver.Gap(broadcast.Gap{Reason: broadcast.Reconnect, Open: true})
+		time.Sleep(time.Minute)
+		r.expect(2, "the subscription")
+		receiver.Gap(broadcast.Gap{Reason: broadcast.Resumed})
+		time.Sleep(time.Minute)
+		r.expect(3, "")
+	})
+}
+
 // loadFailures are keyed by a part of the error's text.
 var loadFailures = map[string]func(context.Context) error{
 	"no such table": func(context.Context) error { return errors.New("no such table") },

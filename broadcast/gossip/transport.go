@@ -281,6 +281,13 @@ type listener struct {
 	receiver  broadcast.Receiver
 }
 
+// DownCause returns why this node doubts that it reaches the fleet. The bus puts it into the error of a Reloader.
+func (l *listener) DownCause() error {
+	l.transport.mu.Lock()
+	defer l.transport.mu.Unlock()
+	return l.transport.doubt
+}
+
 // Close implements [broadcast.Listener].
 func (l *listener) Close(context.Context) error {
 	l.transport.mu.Lock()

@@ -1,11 +1,13 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/go-nearcache/nearcache/broadcast"
@@ -20,6 +22,8 @@ type listener struct {
 
 	next  atomic.Int64 // the position: the offset of the next record to deliver
 	moves atomic.Int64 // counts resets of next, so that offset checks from before a reset are discarded
+
+	trouble atomic.Pointer[error] // the latest error of a fetch or a check of the topic; nil once delivery has resumed
 
 	id        [16]byte  // the ID of the Kafka topic; noID if the brokers have no topic IDs
 	epoch     int32     // the leader epoch in which Listen looked up the first value of next, or -1
@@ -90,6 +94,7 @@ func (l *listener) apply(a answer, before standing, began time.Time) {
 		return // the position was reset during the inspection, so the result is out of date
 	}
 	if a.err != nil {
+		l.trouble.Store(&a.err)
 		l.cutOff(began) // the topic is unavailable, so tell the receiver that delivery is interrupted
 		return
 	}
@@ -138,6 +143,7 @@ func (l *listener) disturb(err error) (stopped bool) {
 	l.disturbed = true
 	loss, ok := errors.AsType[*kgo.ErrDataLoss](err)
 	if !ok {
+		l.trouble.Store(&err)
 		l.cutOff(time.Now())
 		return true
 	}
@@ -168,8 +174,7 @@ func (l *listener) take(r *kgo.Record) {
 // lose tells the receiver that records were lost before the next record. That report also ends an interruption that
 // cutOff has reported.
 func (l *listener) lose() {
-	l.down, l.target = false, -1
-	l.receiver.Gap(broadcast.Gap{Reason: broadcast.Trimmed})
+	l.closeGap(broadcast.Trimmed)
 }
 
 // cutOff tells the receiver that delivery is interrupted (an open gap), and fails a running Fence call.
@@ -186,9 +191,27 @@ func (l *listener) cutOff(now time.Time) {
 // the listener has read all records from the outage and fetches succeed again.
 func (l *listener) resume() {
 	if l.down && l.target >= 0 && l.next.Load() >= l.target && l.subscriber.health.allSince(l.asked) {
-		l.down, l.target = false, -1
-		l.receiver.Gap(broadcast.Gap{Reason: broadcast.Resumed})
+		l.closeGap(broadcast.Resumed)
 	}
+}
+
+func (l *listener) closeGap(reason broadcast.Reason) {
+	l.down, l.target = false, -1
+	l.receiver.Gap(broadcast.Gap{Reason: reason})
+	l.trouble.Store(nil)
+}
+
+// DownCause returns why delivery is interrupted, or nil. The bus puts it into the error of a Reloader. A broker's
+// answer says the most. Next comes the connection's error, because a check without a connection may only time out.
+func (l *listener) DownCause() error {
+	var cause error
+	if trouble := l.trouble.Load(); trouble != nil {
+		cause = *trouble
+	}
+	if _, isAnswer := errors.AsType[*kerr.Error](cause); !isAnswer {
+		cause = cmp.Or(l.subscriber.health.failure(), cause)
+	}
+	return l.subscriber.transport.rejection(cause)
 }
 
 // Close implements [broadcast.Listener].

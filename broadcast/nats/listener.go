@@ -33,7 +33,10 @@ func (c *client) listen(
 func (l *listener) run(serve func(*listener, *link) error) {
 	var pause background.Backoff
 	for l.Ctx.Err() == nil {
-		link, err := l.client.await(l.Ctx, func(trouble error) bool { return errors.Is(trouble, broadcast.ErrRejected) })
+		link, err := l.client.await(l.Ctx, func(trouble error) bool {
+			l.CutOff(trouble) // record each failed attempt to connect, because the first cause is only the disconnect
+			return errors.Is(trouble, broadcast.ErrRejected)
+		})
 		if err == nil {
 			err = serve(l, link)
 		}

@@ -105,6 +105,13 @@ func (s *State) CutOff(cause error) (flowed bool) {
 	return flowed
 }
 
+// DownCause returns the last cause passed to CutOff. The bus puts it into the error of a Reloader.
+func (s *State) DownCause() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.trouble
+}
+
 func (s *State) settle(outcome error) {
 	select {
 	case s.outcome <- outcome:
