@@ -3,6 +3,7 @@ package simulation
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -25,7 +26,11 @@ func storesMarker(command []string) bool {
 	if command[0] == "SET" {
 		return isMarker(2)
 	}
-	return strings.HasPrefix(command[0], "EVAL") && isMarker(5) // the script, one key, what it holds, and what it is to hold
+	if !strings.HasPrefix(command[0], "EVAL") {
+		return false
+	}
+	keys, _ := strconv.Atoi(command[2])
+	return isMarker(4 + keys) // after the keys: what the first one holds, and what it is to hold
 }
 
 func checkOnlyValues(h *history) string {
