@@ -77,6 +77,35 @@ func TestNodeLearnsTheEvictionPolicyAndTheFleetSize(t *testing.T) {
 	})
 }
 
+// Redis's count of tracking clients misses these nodes. If each believed itself alone, it would report every hit.
+func TestNodesWithoutTrackingCountTheirFleet(t *testing.T) {
+	t.Parallel()
+	wantFleet := func(t *testing.T, open func() *nearcache.Client) {
+		const fleet = 4
+		var client *nearcache.Client
+		for range fleet {
+			client = open()
+			Want(t, StringCache(t, client, Always("v")), "k", "v")
+		}
+		_, nodes, err := askEviction(t.Context(), client)
+		if err != nil || nodes < fleet {
+			t.Errorf("a node counts %d of %d nodes: %v", nodes, fleet, err)
+		}
+	}
+	t.Run("RequireBus beside a client that tracks", func(t *testing.T) {
+		server := redistest.Start(t, redistest.Config{})
+		Open(t, OptionsFor(server))
+		wantFleet(t, func() *nearcache.Client { return openOnStreams(t, []string{server.Addr()}) })
+	})
+	t.Run("Degrade", func(t *testing.T) {
+		server := redistest.Start(t, redistest.Config{})
+		server.Do(t, "ACL", "SETUSER", "default", "-client")
+		options := OptionsFor(server)
+		Degrading(&options, time.Second)
+		wantFleet(t, func() *nearcache.Client { return Open(t, options) })
+	})
+}
+
 // askEviction asks a client's first server how it evicts, and how many nodes follow it.
 func askEviction(ctx context.Context, c *nearcache.Client) (byUse bool, nodes int, err error) {
 	answer, ok := touch.AskPolicy(ctx, extension.NodeOf(c).Servers.All()[0])
