@@ -28,6 +28,7 @@ func TestParseURL(t *testing.T) {
 		"UNIX:///run/redis@1.sock?db=3&password=pw":             `[/run/redis@1.sock] "" "pw" 3 false false`,
 		"redis://cache?password=a%3Bb%25&x=%zz&y=password;":     `[cache:6379] "" "a;b%" 0 false false`,
 		"redis://:pw@":                                          `[localhost:6379] "" "pw" 0 false false`,
+		"redis://cache/2?database=2&DB=3":                       `[cache:6379] "" "" 2 false false`,
 		"redis://cache?db=1&db=2&write_timeout=-1s":             `[cache:6379] "" "" 1 false false`,
 		"redis://:pw@a:1?master_set=main&master_name=other":     `[a:1] "" "pw" 0 false false`,
 		"rediss://a:1?addr=b:2&master_set=main":                 `[a:1 b:2] "" "" 0 true true`,
@@ -55,6 +56,14 @@ func TestParseURLWarnsOfIgnoredParametersThatMatter(t *testing.T) {
 		"read_only=false":     "",
 		"read_timeout=":       "",
 		"pool_size=10&flag=1": "",
+		"database=3":          "parameter=database remedy=\"the URL selects database 0: remove the parameter, or write db=NUMBER; all nodes must change",
+		"DB=3&db=2":           "parameter=DB remedy=\"the URL selects database 2",
+		"db_index=hunter2":    "parameter=db_index",
+		"defaultDatabase=1":   "parameter=defaultDatabase",
+		"database=0":          "",
+		"database=":           "",
+		"database=03&db=3":    "",
+		"db=1&db=2":           "",
 	} {
 		var logs Logs
 		slog.SetDefault(logs.Logger())
