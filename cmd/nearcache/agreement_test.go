@@ -78,6 +78,7 @@ func TestDoctorAgreesWithOpen(t *testing.T) {
 		"out of memory":                {"redis://" + with("maxmemory 1"), "OOM", "OOM"},
 		"a replica":                    {"redis://" + with("replicaof "+strings.Replace(ports.ForTest(t).Addr(), ":", " ", 1)), "it is a replica", "primary"},
 		"a proxy that drops pushes":    {"redis://" + swallower(t, plain), "proxy", "proxy"},
+		"a proxy that closes at HELLO": {"redis://" + redistest.StartName(t).Addr(), "proxy without RESP3", "proxy without RESP3"},
 		"two standalone servers":       {"redis://" + plain.Addr() + "?addr=" + mutual.Addr(), "InitAddress", "InitAddress"},
 		"a cluster without slots":      {"redis://" + with("cluster-enabled yes"), "--cluster create", "--cluster create"},
 		"a sentinel as the primary":    {"redis://" + sentinel, "master_set", "master_set"},

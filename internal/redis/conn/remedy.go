@@ -8,6 +8,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
+// HangUpAdvice lists the reasons for which a server closes a new connection without a reply.
+const HangUpAdvice = "a proxy without RESP3, such as twemproxy, closes the connection at HELLO: connect to Redis directly; " +
+	"other causes are a TCP proxy whose Redis is down, and missing TLS"
+
 // Remedy returns what to do about a connection that could not be made, or "" if the error does not tell.
 func Remedy(err error) string {
 	if remedy := TLSRemedy(err); remedy != "" {
@@ -15,6 +19,9 @@ func Remedy(err error) string {
 	}
 	if op, ok := secret.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		return "start a server there or correct the address"
+	}
+	if IsHangUp(err) {
+		return HangUpAdvice
 	}
 	return ""
 }
