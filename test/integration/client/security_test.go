@@ -244,6 +244,32 @@ func TestTheManualsACLCommandCanBePasted(t *testing.T) {
 	}
 }
 
+// The user of the manual's command gets the additions for a bus on Redis Pub/Sub.
+func TestTheManualsACLSufficesForAReloader(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile(root + "/docs/operations.md")
+	Check(t, err)
+	_, additions, _ := strings.Cut(string(page), "\nACL SETUSER node +publish")
+	additions, _, _ = strings.Cut(additions, "\n")
+	server := redistest.Start(t, redistest.Config{})
+	server.Do(t, strings.Fields(textBlock(t, "operations.md", "ACL permissions")+" +publish"+additions)...)
+	redis := OptionsFor(server).Redis
+	redis.Username, redis.Password = "node", "password"
+	transport, err := broadcast.NewRedisPubSub(broadcast.RedisOptions{Client: redis})
+	Check(t, err)
+	bus, err := broadcast.New(broadcast.Options{Transport: transport})
+	Check(t, err)
+	defer func() { Check(t, bus.Close(Bounded(t))) }()
+	var version atomic.Int64
+	config, err := broadcast.NewReloader(Bounded(t), bus, broadcast.ReloaderOptions[int64]{
+		Topic: "config", Load: func(context.Context) (int64, error) { return version.Load(), nil },
+	})
+	Check(t, err)
+	version.Store(1)
+	Check(t, bus.Publish(Bounded(t), broadcast.Message{Topic: "config"}))
+	Eventually(t, "the node reloads", func() bool { return config.Value() == 1 })
+}
+
 // The user of the manual's command loses +client|tracking, and gets the additions for RequireBus on Redis Streams.
 func TestTheManualsACLSufficesForRequireBus(t *testing.T) {
 	t.Parallel()
