@@ -21,15 +21,15 @@ func behindLateLease(after, deadline time.Duration) scenario {
 	return s
 }
 
-// slowProbe has a probe run out of its time, while a patient reader waits on its node.
-var slowProbe = scenario{[]string{"LoadTimeout 2s"}, []step{
+// slowShortHedge has a short hedge run out of its time, while a patient reader waits on its node.
+var slowShortHedge = scenario{[]string{"LoadTimeout 2s"}, []step{
 	{do: crawlSource, lasts: 1000 * ms},
 	{do: getItem},
 	{after: 10 * ms, do: getItem, node: 1},
 	{after: 300 * ms, do: getItem, node: 1, deadline: 400 * ms},
 }}
 
-// behindSlowStore is slowProbe behind the marker of a write.
+// behindSlowStore is slowShortHedge behind the marker of a write.
 var behindSlowStore = scenario{[]string{"Store and Remove", "LoadTimeout 2s"}, []step{
 	{do: crawlSource, lasts: 1000 * ms},
 	{do: set},

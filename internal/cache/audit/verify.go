@@ -14,7 +14,7 @@ import (
 
 // A Verifier runs the comparisons with Redis for all caches of a client, one at a time.
 type Verifier struct {
-	budget
+	sampling
 	queue chan func(context.Context)
 }
 

@@ -12,38 +12,38 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A probe is a hedged load beside the lease of a live node. That node may send keepalives, but have no database
-// connection. The item may also just be heavy, and then the probes of all nodes could starve the first load. So a probe
-// has three bounds:
+// A shortHedge is a hedged load beside the lease of a live node. That node may send keepalives, but have no database
+// connection. The item may also just be heavy, and then the hedged loads of all nodes could starve the first load. So a
+// short hedge has three bounds:
 //
 //   - It starts only after this node has waited for the lease for one whole timeout of the reader.
 //   - It is cancelled after half that timeout.
-//   - A node probes each lease once, unless the probe succeeds.
+//   - A node makes one for each lease, unless that one succeeds.
 //
-// The marker of Config.Store is probed too, because the write may wait for a lock that does not block the loader. The
+// The marker of Config.Store gets one too, because the write may wait for a lock that does not block the loader. The
 // first bound does not apply there, because no other load runs. The other two protect a loader that needs that lock.
-type probe struct {
+type shortHedge struct {
 	limit time.Duration
 	lease *lateLease
 }
 
-// ended records the result of a flight. A probe's success allows another, because L1 holds its result for at most
+// ended records the result of a flight. A success allows another short hedge, because L1 holds its result for at most
 // MaxStaleness, and the lease may last longer.
-func (p probe) ended(err error) {
-	if p.lease != nil && errs.Failure(err) == nil {
-		p.lease.probed.Store(false)
+func (h shortHedge) ended(err error) {
+	if h.lease != nil && errs.Failure(err) == nil {
+		h.lease.hedged.Store(false)
 	}
 }
 
 // A lateLease is another node's lease for which a reader has waited for half its time.
 type lateLease struct {
 	since  localcache.Instant // when that reader's flight began to wait
-	probed atomic.Bool
+	hedged atomic.Bool
 }
 
-// A probeTable holds the late leases of a cache. They belong to no flight, because several flights may wait for one
+// lateLeases holds the late leases of a cache. They belong to no flight, because several flights may wait for one
 // lease: with Fresh or per-key tracking, a reader cannot join an older flight.
-type probeTable struct {
+type lateLeases struct {
 	mu     sync.Mutex
 	leases map[leaseID]*lateLease
 }
@@ -54,7 +54,7 @@ type leaseID struct {
 }
 
 // of returns the record of the lease that a flight waits for. The table drops a record after ttl.
-func (t *probeTable) of(key localcache.Key, p progress, ttl time.Duration) *lateLease {
+func (t *lateLeases) of(key localcache.Key, p progress, ttl time.Duration) *lateLease {
 	id := leaseID{key, string(p.lease)}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -65,7 +65,7 @@ func (t *probeTable) of(key localcache.Key, p progress, ttl time.Duration) *late
 	return t.leases[id]
 }
 
-func (t *probeTable) drop(id leaseID) {
+func (t *lateLeases) drop(id leaseID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.leases, id)
@@ -74,10 +74,10 @@ func (t *probeTable) drop(id leaseID) {
 	}
 }
 
-// mayProbe reports whether a reader with a deadline can run the node's probe for all readers. If its loads end with its
-// call, it must have a quarter of its time left.
-func (r *read) mayProbe(now localcache.Instant) bool {
-	request, deadline := r.borrow(), r.plan.budget.deadline
+// mayHedgeShort reports whether a reader with a deadline can run the node's short hedge for all readers. If its loads
+// end with its call, it must have a quarter of its time left.
+func (r *read) mayHedgeShort(now localcache.Instant) bool {
+	request, deadline := r.borrow(), r.plan.schedule.deadline
 	switch {
 	case request.HoldsConnection():
 		return false
@@ -87,13 +87,13 @@ func (r *read) mayProbe(now localcache.Instant) bool {
 	return now < deadline
 }
 
-// claimProbe takes the right to probe the lease that a key's flight waits for, if that probe is due.
-func (r *read) claimProbe(key localcache.Key, p progress, now localcache.Instant) (_ probe, claimed bool) {
+// takeShortHedge takes the right to make a short hedge beside the lease that a key's flight waits for, if one is due.
+func (r *read) takeShortHedge(key localcache.Key, p progress, now localcache.Instant) (_ shortHedge, taken bool) {
 	if p.lease == nil {
-		return probe{}, false
+		return shortHedge{}, false
 	}
-	timeout := max(r.plan.budget.deadline.Sub(r.plan.Began), inflight.MinPatience)
-	lease := r.probes.of(key, p, r.LeaseTTL())
+	timeout := max(r.plan.schedule.deadline.Sub(r.plan.Began), inflight.MinPatience)
+	lease := r.lateLeases.of(key, p, r.LeaseTTL())
 	isDue := l2.IsWriteMarker(p.lease) || now.Sub(min(lease.since, p.leaseSince)) >= timeout
-	return probe{limit: timeout / 2, lease: lease}, isDue && lease.probed.CompareAndSwap(false, true)
+	return shortHedge{limit: timeout / 2, lease: lease}, isDue && lease.hedged.CompareAndSwap(false, true)
 }
