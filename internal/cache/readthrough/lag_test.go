@@ -8,7 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-func TestLagMarksAreExactWithinTheBudgetAndMissNoChange(t *testing.T) {
+func TestLagMarksAreExactWithinTheScheduleAndMissNoChange(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		local, err := localcache.New(localcache.Options{})
 		if err != nil {
