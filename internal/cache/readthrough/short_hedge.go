@@ -89,9 +89,6 @@ func (r *read) mayHedgeShort(now localcache.Instant) bool {
 
 // takeShortHedge takes the right to make a short hedge beside the lease that a key's flight waits for, if one is due.
 func (r *read) takeShortHedge(key localcache.Key, p progress, now localcache.Instant) (_ shortHedge, taken bool) {
-	if p.lease == nil {
-		return shortHedge{}, false
-	}
 	timeout := max(r.plan.schedule.deadline.Sub(r.plan.Began), inflight.MinPatience)
 	lease := r.lateLeases.of(key, p, r.LeaseTTL())
 	isDue := l2.IsWriteMarker(p.lease) || now.Sub(min(lease.since, p.leaseSince)) >= timeout
