@@ -2,10 +2,13 @@ package sdktest
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+
+	"go.opentelemetry.io/otel/codes"
 
 	"github.com/go-nearcache/nearcache"
 )
@@ -58,4 +61,25 @@ func TestSourceAgreesWithSpansAndMetrics(t *testing.T) {
 	late := f.node("late", configure)
 	late.requests(1, "remote", "hit")(func() { read(late, nearcache.FromRedis, "get") })
 	late.requests(1, "local", "hit")(func() { read(late, nearcache.FromL1) })
+}
+
+func TestNoLoadShowsAMissAndNoError(t *testing.T) {
+	f := newFleet(t)
+	n := f.node("a", func(*nearcache.Options, *nearcache.Config[string]) {})
+	ctx, request := f.options.TracerProvider.Tracer("program").Start(t.Context(), "request")
+	defer request.End()
+	n.requests(1, "remote", "miss")(func() {
+		if _, err := n.users.Get(ctx, "1", nearcache.NoLoad()); !errors.Is(err, nearcache.ErrNotCached) {
+			t.Error(err)
+		}
+	})
+	gets := 0
+	for _, span := range f.recorder.Ended() {
+		if span.Name() == "get users" && span.Status().Code != codes.Error {
+			gets++
+		}
+	}
+	if gets != 1 {
+		t.Errorf("%d spans of a read without an error", gets)
+	}
 }

@@ -86,6 +86,10 @@ var guarantees = []guarantee{
 	// check_markers.go
 	{name: "NoMarkers stores only values", ofWhole: checkOnlyValues},
 
+	// check_no_load.go
+	{name: "NoLoad only looks", readers: cacheReader | derivedReader, ofCall: checkOnlyLooks},
+	{name: "NoLoad finds what Redis holds", ofRead: checkLookFinds},
+
 	// bystanders.go
 	{name: "only named keys are deleted", ofWhole: checkBystanders},
 

@@ -110,6 +110,15 @@ var mutants = map[string]mutant{
 	"deleted data stays deleted": {overwritten(step{do: remove, node: 1}, 1100*ms, "FailSafe"), returnFirst(1)},
 	"values expire":              {repeated(1100 * ms), returnFirst(3)},
 
+	"NoLoad only looks": {
+		scenario{steps: []step{{do: get}, {after: 100 * ms, do: get, noLoad: true}}},
+		func(h *history, reads []*read) { h.loads[0].caller = reads[1].call },
+	},
+	"NoLoad finds what Redis holds": {
+		scenario{steps: []step{{do: get}, {after: 100 * ms, do: get, node: 1, noLoad: true}}},
+		func(_ *history, reads []*read) { reads[1].fail(nearcache.ErrNotCached) },
+	},
+
 	// The Clear of one cache excuses nothing under the prefix of the other.
 	"only named keys are deleted": {
 		scenario{steps: []step{{do: getItem}, {do: clearCache, cache: 1}}},

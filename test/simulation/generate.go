@@ -53,6 +53,7 @@ type style struct {
 	key, batch            int
 	focus                 int  // the cache of most steps
 	oneTick               bool // all steps of an episode share one reading of the clock
+	looks                 bool // some reads have NoLoad
 	races                 bool // the episodes are races: see generate_race.go
 }
 
@@ -108,6 +109,7 @@ func drawStyle(t *rapid.T, s *settings) style {
 		key:       draw(t, 0, 0, absentKey, absentKey, largeKey),
 		batch:     draw(t, batches...),
 		focus:     focus,
+		looks:     oneIn(t, 5),
 		levels:    []int{0},
 	}
 	if s.derives {
@@ -219,7 +221,7 @@ func (s style) call(t *rapid.T, do action, pause time.Duration) step {
 func (s style) read(t *rapid.T, pause time.Duration, node int) step {
 	st := s.call(t, draw(t, s.reads...), pause)
 	st.node, st.bound, st.bypass = draw(t, node, node, everyNode), draw(t, s.bounds...), draw(t, s.bypasses...)
-	st.level = draw(t, s.levels...)
+	st.level, st.noLoad = draw(t, s.levels...), s.looks && oneIn(t, 3)
 	st.cancel = oneIn(t, 5) && st.deadline != 0
 	if st.repeat = draw(t, 0, 0, 2, 2, 2, 6); st.repeat > 0 {
 		st.every = draw(t, 60*ms, 10*ms, 0, 410*ms)

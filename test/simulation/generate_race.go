@@ -56,7 +56,7 @@ func (s style) race(t *rapid.T) []step {
 	}
 	probes := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) step { return r.with(t).probe(lasts) }), 1, 3).Draw(t, "probes")
 	if last := &probes[len(probes)-1]; !oneIn(t, 3) { // a plain read sees what the node holds, and repairs nothing first
-		last.bound, last.bypass, last.deadline, last.cancel = "", 0, 0, false
+		last.bound, last.bypass, last.noLoad, last.deadline, last.cancel = "", 0, false, 0, false
 	}
 	return slices.Concat(state, during, r.withSourceFault(append(r.calls(), probes...)))
 }

@@ -47,7 +47,10 @@ func (w *world) allowedRead(s step) step {
 	case s.do == warm && s.level > 0:
 		s.do = getMany
 	case s.do == warm: // it takes no read options
-		s.bypass = 0
+		s.bypass, s.noLoad = 0, false
+	}
+	if s.cache == mirrored && s.level == 0 { // NoLoad has no effect on a mirror
+		s.noLoad = false
 	}
 	return s
 }
@@ -73,6 +76,9 @@ func (w *world) read(ctx context.Context, c *call) []*read {
 	setting := cache.Bypass()
 	if c.bypassed = c.bypass | setting; c.within != nil {
 		w.record(func(moment) { c.bypassed |= c.within.caller.bypassed })
+	}
+	if c.noLoad {
+		c.bypassed |= nearcache.NoStore
 	}
 	w.beginRead(c)
 	err := c.survive(func() error {
@@ -171,6 +177,9 @@ func (s step) readOptions() (options []nearcache.ReadOption) {
 	}
 	if s.bypass != 0 {
 		options = append(options, s.bypass)
+	}
+	if s.noLoad {
+		options = append(options, nearcache.NoLoad())
 	}
 	return options
 }

@@ -27,6 +27,7 @@ type step struct {
 
 	bound    bound
 	bypass   nearcache.Bypass
+	noLoad   bool          // the read has NoLoad
 	deadline time.Duration // 0: none
 	cancel   bool          // the context is cancelled at that time instead
 	ttl      time.Duration // of a write; 0: the cache's
@@ -176,6 +177,7 @@ func (s step) String() string {
 	add(s.side != 0, "side: %d", s.side)
 	add(s.bound != "", "bound: %s", s.bound)
 	add(s.bypass != 0, "bypass: %s", strings.NewReplacer("NoStore", "nearcache.NoStore", "Bypass", "nearcache.Bypass").Replace(s.bypass.String()))
+	add(s.noLoad, "noLoad: %v", true)
 	duration("deadline", s.deadline)
 	add(s.cancel, "cancel: %v", true)
 	duration("ttl", s.ttl)
