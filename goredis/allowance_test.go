@@ -109,7 +109,7 @@ func TestLargeMGetBorrowsAgainOnlyAfterHits(t *testing.T) {
 	})
 }
 
-// The fills of the long tail keep the budget at its minimum, so it never covers the MGET, and never overflows.
+// The fills of the long tail keep the allowance at its minimum, so it never covers the MGET, and never overflows.
 func TestHotMGetHitsAgainBesideALongTail(t *testing.T) {
 	settings := numberedKeys("setting", 100)
 	for _, name := range []string{"MGET", "MGET of rueidis"} {

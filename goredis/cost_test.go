@@ -65,7 +65,7 @@ var once = map[string]func(b bubble, i int){
 	},
 }
 
-// A flood of single reads costs no commands. Once they repeat, they are filled as the budget recovers.
+// A flood of single reads costs no commands. Once they repeat, they are filled as the allowance recovers.
 func TestRepliesThatAreReadOnce(t *testing.T) {
 	const flood, reads, passesToRecover = 600, 200, 30
 	for name, read := range once {
@@ -222,7 +222,7 @@ func TestLargeHash(t *testing.T) {
 			check(t, rdb.HGet(ctx, "test:flags", fmt.Sprint(i)).Err())
 		}
 	}
-	// From Redis 7.4, a fill costs PTTL, HPTTL and INFO, and a full budget pays for only 268. So the hits of the first
+	// From Redis 7.4, a fill costs PTTL, HPTTL and INFO, and a full allowance pays for only 268. So the hits of the first
 	// half pay for the rest. Each field must still hit from its second read.
 	for _, end := range []int{fields / 2, fields} {
 		read(end-fields/2, end)

@@ -168,8 +168,8 @@ func TestMGetsThatNeverHitDoNotSpendWhatHitsSave(t *testing.T) {
 	})
 }
 
-// These workloads begin without hits, so the budget delays their fills. That must end.
-func TestColdStartsOutlastTheBudget(t *testing.T) {
+// These workloads begin without hits, so the allowance delays their fills. That must end.
+func TestColdStartsOutlastTheAllowance(t *testing.T) {
 	const keys = 2000
 	all := make([]string, keys)
 	for i := range all {

@@ -124,7 +124,7 @@ func TestFencesFollowTheReadsAfterALock(t *testing.T) {
 }
 
 // Two reads after each lock start a fence, which comes too late for both.
-func TestBudgetLimitsFencesWithoutHits(t *testing.T) {
+func TestAllowanceLimitsFencesWithoutHits(t *testing.T) {
 	nearby(t, "small", func(b bubble) {
 		const requests = 1000
 		check(b, b.rdb.Get(b.Context(), "test:second").Err(), redis.Nil)

@@ -82,7 +82,7 @@ func (c *Cache) Declines(key string) bool {
 	if e, _ := c.peek(k); e != nil || !c.Tracks(key) {
 		return false
 	}
-	if c.admission.wants(k, getOfAnyKey[0]) && c.hasBudget() {
+	if c.admission.wants(k, getOfAnyKey[0]) && c.hasAllowance() {
 		return false
 	}
 	c.admission.countRead(k, getOfAnyKey[0], false)
@@ -102,7 +102,7 @@ func (c *Cache) BeginCommand(ctx context.Context, parts []string, ttl time.Durat
 	}
 	fills := slices.ContainsFunc(misses, func(m *Miss) bool { return m.Fills })
 	if fills && !c.servers.Slotted() {
-		c.budget.spend(1) // for the INFO with which go-redis checks that it has reached the tracked server
+		c.allowance.spend(1) // for the INFO with which go-redis checks that it has reached the tracked server
 	}
 	return misses
 }
