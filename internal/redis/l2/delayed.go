@@ -22,7 +22,8 @@ const RepeatDelay = time.Second
 //  3. The commit takes effect, and the old row stays cached until its TTL ends.
 //
 // As for the repeat after a failover (see Acknowledged), a loader must be able to restore the item, and a later write
-// on this node ends the repeat. A repeat becomes a pending deletion only when it is due, so until then it delays no call.
+// on this node ends the repeat. A repeat becomes a pending deletion only when it is due, so until then it delays no
+// call.
 type Delayed struct {
 	store    *Store
 	count    atomic.Int64 // len(byName); while it is 0, writes skip the lock
@@ -144,8 +145,8 @@ func (q *Delayed) send(d *delayedDeletion) {
 	q.remove(d)
 }
 
-// Supersede runs a write, and ends the delayed deletions of the keys for which it succeeds. Those deletions are not sent
-// while the write runs. write returns nil, or one result per key.
+// Supersede runs a write, and ends the delayed deletions of the keys for which it succeeds. Those deletions are not
+// sent while the write runs. write returns nil, or one result per key.
 func (r *Store) Supersede(keys []string, write func() []error) (failures []error) {
 	if r.Delayed.count.Load() == 0 {
 		return write()
