@@ -115,6 +115,7 @@ var quotedFigures = []struct{ label, suite, measurement string }{
 		"GetMany of 100 with 10 missing, p50 against an MGET of the 10",
 	},
 	{"`Delete`, p50, against `DEL`", "delete", "Delete, p50 against a bare DEL"},
+	{"the same with a context that can end, which costs a goroutine", "delete", "the same, with a context that can end"},
 	{
 		"from a write to its eviction, p50, against the push alone", "invalidate",
 		"write to evict, p50 against the bare push",

@@ -231,8 +231,7 @@ func (v *service) reloadTrips(ctx context.Context, net *network) (trips int, err
 	defer net.delay.Store(net.delay.Swap(int64(roundTrip)))
 	var counts []float64
 	for range samples {
-		// With a context that can end, nearcache first tries a deletion for a near server. The sudden delay would then count as a failure of Redis.
-		if err := v.write(context.WithoutCancel(ctx), 0, row); err != nil {
+		if err := v.write(ctx, 0, row); err != nil {
 			return 0, err
 		}
 		time.Sleep(roundTrip) // the invalidation arrives
