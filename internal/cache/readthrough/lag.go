@@ -32,7 +32,7 @@ type marks struct {
 
 const (
 	markBytes, marksShare = 48, 32      // the size of one mark; all marks may take 1/marksShare of MaxBytes
-	marksStep             = 16 << 10    // how many bytes of L1's schedule are reserved at a time
+	marksStep             = 16 << 10    // how many bytes of L1's budget are reserved at a time
 	marksLinger           = time.Minute // marks outlast the lag by this, because a load checks them at its end
 )
 
