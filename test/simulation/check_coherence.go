@@ -211,7 +211,9 @@ func (h *history) goesBack(r *read, reads []*read, counts func(*read) bool) stri
 		if earlier.node != r.node || !earlier.ended.before(r.began) || !counts(earlier) {
 			continue
 		}
-		if origins := h.origins(earlier); len(origins) == 1 {
+		// A loader may show a late commit, while Redis holds an older row until the deletion is repeated.
+		awaitsRepeat := func(w *write) bool { return w.commitsAfter > 0 && !w.acked.before(r.began) }
+		if origins := h.origins(earlier); len(origins) == 1 && !awaitsRepeat(origins[0]) {
 			seen = append(seen, origins[0])
 		}
 	}
