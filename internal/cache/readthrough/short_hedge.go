@@ -1,6 +1,7 @@
 package readthrough
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,18 +23,15 @@ import (
 //
 // The marker of Config.Store gets one too, because the write may wait for a lock that does not block the loader. The
 // first bound does not apply there, because no other load runs. The other two protect a loader that needs that lock.
+// So does maxBesideWrites.
 type shortHedge struct {
 	limit time.Duration
 	lease *lateLease
 }
 
-// ended records the result of a flight. A success allows another short hedge, because L1 holds its result for at most
-// MaxStaleness, and the lease may last longer.
-func (h shortHedge) ended(err error) {
-	if h.lease != nil && errs.Failure(err) == nil {
-		h.lease.hedged.Store(false)
-	}
-}
+// maxBesideWrites limits the running short hedges of a cache that are beside writes. If a whole table is locked, each
+// written row would otherwise take a connection of the database pool.
+const maxBesideWrites = 2
 
 // A lateLease is another node's lease for which a reader has waited for half its time.
 type lateLease struct {
@@ -44,8 +42,15 @@ type lateLease struct {
 // lateLeases holds the late leases of a cache. They belong to no flight, because several flights may wait for one
 // lease: with Fresh or per-key tracking, a reader cannot join an older flight.
 type lateLeases struct {
-	mu     sync.Mutex
-	leases map[leaseID]*lateLease
+	mu           sync.Mutex
+	leases       map[leaseID]*lateLease
+	besideWrites [maxBesideWrites]runningHedge
+}
+
+// A runningHedge is a short hedge that has not ended yet. It counts only until its time limit.
+type runningHedge struct {
+	lease *lateLease
+	until localcache.Instant
 }
 
 type leaseID struct {
@@ -63,6 +68,36 @@ func (t *lateLeases) of(key localcache.Key, p progress, ttl time.Duration) *late
 		time.AfterFunc(ttl, func() { t.drop(id) })
 	}
 	return t.leases[id]
+}
+
+// takeBesideWrite takes the right to run h beside a write, if maxBesideWrites and the write's marker allow it.
+func (t *lateLeases) takeBesideWrite(h shortHedge, now localcache.Instant) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	free := slices.IndexFunc(t.besideWrites[:], func(other runningHedge) bool { return other.until <= now })
+	if free < 0 || !h.lease.hedged.CompareAndSwap(false, true) {
+		return false
+	}
+	t.besideWrites[free] = runningHedge{lease: h.lease, until: now.Add(h.limit)}
+	return true
+}
+
+// end records the result of a flight, which may be a short hedge. A success allows another beside the same lease,
+// because L1 holds the result for at most MaxStaleness, and the lease may last longer.
+func (t *lateLeases) end(h shortHedge, err error) {
+	if h.lease == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i, running := range t.besideWrites {
+		if running.lease == h.lease {
+			t.besideWrites[i] = runningHedge{}
+		}
+	}
+	if errs.Failure(err) == nil {
+		h.lease.hedged.Store(false)
+	}
 }
 
 func (t *lateLeases) drop(id leaseID) {
@@ -90,7 +125,10 @@ func (r *read) mayHedgeShort(now localcache.Instant) bool {
 // takeShortHedge takes the right to make a short hedge beside the lease that a key's flight waits for, if one is due.
 func (r *read) takeShortHedge(key localcache.Key, p progress, now localcache.Instant) (_ shortHedge, taken bool) {
 	timeout := max(r.plan.schedule.deadline.Sub(r.plan.Began), inflight.MinPatience)
-	lease := r.lateLeases.of(key, p, r.LeaseTTL())
-	isDue := l2.IsWriteMarker(p.lease) || now.Sub(min(lease.since, p.leaseSince)) >= timeout
-	return shortHedge{limit: timeout / 2, lease: lease}, isDue && lease.hedged.CompareAndSwap(false, true)
+	h := shortHedge{limit: timeout / 2, lease: r.lateLeases.of(key, p, r.LeaseTTL())}
+	if l2.IsWriteMarker(p.lease) {
+		return h, r.lateLeases.takeBesideWrite(h, now)
+	}
+	isDue := now.Sub(min(h.lease.since, p.leaseSince)) >= timeout
+	return h, isDue && h.lease.hedged.CompareAndSwap(false, true)
 }
