@@ -31,6 +31,7 @@ func TestHangingSourceParksNoGoroutines(t *testing.T) {
 		"StaleWhileRevalidate": {TTL: time.Minute, StaleWhileRevalidate: time.Hour},
 		"DetachedRefresh":      {TTL: time.Minute, StaleWhileRevalidate: time.Hour, DetachedRefresh: true},
 		"GetFunc":              {TTL: time.Minute, StaleWhileRevalidate: time.Hour},
+		"GetFunc, detached":    {TTL: time.Minute, StaleWhileRevalidate: time.Hour, DetachedRefresh: true},
 		"RefreshAhead":         {TTL: 10 * time.Minute, RefreshAhead: 0.9},
 		"RefreshInvalidated":   {TTL: time.Hour, RefreshInvalidated: 10_000},
 		"Shadow":               {TTL: time.Hour, Shadow: nearcache.Shadow{SampleRate: 1, MaxPerSecond: 1000}},
@@ -46,14 +47,18 @@ func TestHangingSourceParksNoGoroutines(t *testing.T) {
 				source.until.Store(new(t.Context()))
 				goroutinesBefore, bytesBefore := runtime.NumGoroutine(), liveBytes()
 
+				usesGetFunc := strings.HasPrefix(name, "GetFunc")
 				var bodies []weak.Pointer[requestBody]
 				for _, key := range keys {
 					body := new(requestBody)
 					bodies = append(bodies, weak.Make(body))
 					ctx := context.WithValue(t.Context(), bodyKey{}, body)
 					var err error
-					if name == "GetFunc" {
-						_, err = cache.GetFunc(ctx, key, source.load)
+					if usesGetFunc {
+						_, err = cache.GetFunc(ctx, key, func(ctx context.Context, key string) (string, error) {
+							runtime.KeepAlive(body)
+							return source.load(ctx, key)
+						})
 					} else {
 						_, err = cache.Get(ctx, key)
 					}
@@ -69,7 +74,7 @@ func TestHangingSourceParksNoGoroutines(t *testing.T) {
 				requests := len(lists.Filter(bodies, func(p weak.Pointer[requestBody]) bool { return p.Value() != nil }))
 				t.Logf("%d loads hang; the node keeps %d goroutines, %d requests and %d MiB more",
 					source.hung.Load(), goroutines, requests, bytes>>20)
-				if c.DetachedRefresh && requests > 0 {
+				if c.DetachedRefresh && !usesGetFunc && requests > 0 {
 					t.Error("a detached refresh keeps context values")
 				}
 				if source.hung.Load() == 0 || goroutines > maxGoroutines || requests > maxRequests {
