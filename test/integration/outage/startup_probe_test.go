@@ -81,6 +81,27 @@ func hastyStart(addresses ...string) nearcache.Options {
 	return options
 }
 
+// errorOfOpen opens a client, and closes it again.
+func errorOfOpen(t *testing.T, options nearcache.Options) error {
+	client, err := nearcache.Open(t.Context(), options)
+	if err == nil {
+		Check(t, client.Close(t.Context()))
+	}
+	return err
+}
+
+// wantTLSMismatch expects that Open fails despite StartWithoutRedis. The probe for TLS has only a second, after which
+// Open assumes an outage. So a busy machine may need several tries.
+func wantTLSMismatch(t *testing.T, options nearcache.Options, words ...string) {
+	t.Helper()
+	var err error
+	Eventually(t, "Open fails", func() bool {
+		err = errorOfOpen(t, options)
+		return err != nil
+	})
+	Mentions(t, err, words...)
+}
+
 // ElastiCache leaves a client without TLS unanswered.
 func TestOpenNamesMissingTLSIfTheServerStaysSilent(t *testing.T) {
 	t.Parallel()
@@ -89,11 +110,7 @@ func TestOpenNamesMissingTLSIfTheServerStaysSilent(t *testing.T) {
 	for name, addresses := range map[string][]string{"alone": {onlyTLS}, "after a frozen server": {frozen, onlyTLS}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			client, err := nearcache.Open(Bounded(t), hastyStart(addresses...))
-			if err == nil {
-				CloseNode(t, client)
-			}
-			Mentions(t, err, "Redis.TLSConfig is nil", onlyTLS+" speaks only TLS")
+			wantTLSMismatch(t, hastyStart(addresses...), "Redis.TLSConfig is nil", onlyTLS+" speaks only TLS")
 		})
 	}
 }

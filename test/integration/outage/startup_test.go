@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -86,11 +87,12 @@ func TestStartWithoutRedisFailsOnPermanentErrors(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			test.redis.InitAddress = []string{test.address}
-			client, err := nearcache.Open(t.Context(), nearcache.Options{Redis: test.redis, Prefixes: []string{Prefix}, RemoteTimeout: time.Minute, StartWithoutRedis: true})
-			if err == nil {
-				Check(t, client.Close(t.Context()))
+			options := nearcache.Options{Redis: test.redis, Prefixes: []string{Prefix}, RemoteTimeout: time.Minute, StartWithoutRedis: true}
+			if needsProbe := strings.Contains(test.remedy, "TLS"); needsProbe {
+				wantTLSMismatch(t, options, test.remedy)
+			} else {
+				Mentions(t, errorOfOpen(t, options), test.remedy)
 			}
-			Mentions(t, err, test.remedy)
 		})
 	}
 }
