@@ -22,3 +22,21 @@ func TestScopedLoadStartsOnlyBeforeItsDeadline(t *testing.T) {
 		cancel()
 	}
 }
+
+func TestRequestsOfOneShapeShareTheirFormWithoutValues(t *testing.T) {
+	type key string
+	var keys Keys
+	bare := func(k key, v any) *Request {
+		return keys.Borrow(context.WithValue(context.Background(), k, v)).WithoutValues()
+	}
+	first := bare("tenant", "acme")
+	if got := first.peek(key("tenant")); got.data != nil || got.kind != plain {
+		t.Errorf("the request keeps %+v", got)
+	}
+	if bare("tenant", "globex") != first {
+		t.Error("two requests of one shape take separate memory")
+	}
+	if bare("tenant", nil) == first || bare("user", "ada") == first {
+		t.Error("a request has the kinds of another shape")
+	}
+}
