@@ -5,6 +5,7 @@ package goredis_test
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
 	"net"
 	"testing"
 	"time"
@@ -45,7 +46,8 @@ func (s site) openGoRedis(ctx context.Context, t *testing.T, m *meter, dropIn bo
 		check(t, err)
 		closeNear = near.Close
 	}
-	subscription := rdb.Subscribe(ctx, "news")
+	channel := ownChannel(t, dropIn)
+	subscription := rdb.Subscribe(ctx, channel)
 	_, err := subscription.Receive(ctx)
 	check(t, err)
 	return &programClient{
@@ -88,7 +90,7 @@ func (s site) openGoRedis(ctx context.Context, t *testing.T, m *meter, dropIn bo
 			check(t, rdb.Do(ctx, parts...).Err(), redis.Nil)
 		},
 		publishAndReceive: func() {
-			check(t, rdb.Publish(ctx, "news", "hello").Err())
+			check(t, rdb.Publish(ctx, channel, "hello").Err())
 			_, err := subscription.ReceiveMessage(ctx)
 			check(t, err)
 		},
@@ -99,6 +101,10 @@ func (s site) openGoRedis(ctx context.Context, t *testing.T, m *meter, dropIn bo
 		},
 	}
 }
+
+// ownChannel returns a Pub/Sub channel that no other client uses. A cluster forwards messages asynchronously, so a
+// shared channel could deliver those of the previous client.
+func ownChannel(t *testing.T, dropIn bool) string { return fmt.Sprintf("news:%s:%t", t.Name(), dropIn) }
 
 func (s site) openRueidis(ctx context.Context, t *testing.T, m *meter, dropIn bool) *programClient {
 	options := m.dropInOptions()
@@ -114,10 +120,11 @@ func (s site) openRueidis(ctx context.Context, t *testing.T, m *meter, dropIn bo
 	}
 	c, err := connect()
 	check(t, err)
+	channel := ownChannel(t, dropIn)
 	subscriber, release := c.Dedicate()
 	messages := make(chan struct{}, 1)
 	subscriber.SetPubSubHooks(rueidis.PubSubHooks{OnMessage: func(rueidis.PubSubMessage) { messages <- struct{}{} }})
-	check(t, subscriber.Do(ctx, c.B().Subscribe().Channel("news").Build()).Error())
+	check(t, subscriber.Do(ctx, c.B().Subscribe().Channel(channel).Build()).Error())
 	send := func(command rueidis.Completed) { check(t, c.Do(ctx, command).Error(), rueidis.Nil) }
 	return &programClient{
 		read: func(name string, args ...string) {
@@ -140,7 +147,7 @@ func (s site) openRueidis(ctx context.Context, t *testing.T, m *meter, dropIn bo
 		},
 		send: func(name, key string, args ...string) { send(c.B().Arbitrary(name).Keys(key).Args(args...).Build()) },
 		publishAndReceive: func() {
-			send(c.B().Publish().Channel("news").Message("hello").Build())
+			send(c.B().Publish().Channel(channel).Message("hello").Build())
 			<-messages
 		},
 		close: func() {
