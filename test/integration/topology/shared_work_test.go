@@ -106,6 +106,27 @@ func TestNodesWithoutTrackingCountTheirFleet(t *testing.T) {
 	})
 }
 
+// The victim of counting connections: a bus node takes other programs' connections for nodes, and so reports its hits
+// less often. A node that tracks must not do that.
+func TestOnlyNodesWithoutTrackingCountOtherPrograms(t *testing.T) {
+	t.Parallel()
+	const otherPrograms = 50
+	server := redistest.Start(t, redistest.Config{})
+	for range otherPrograms {
+		server.Client(t)
+	}
+	tracks, onBus := Open(t, OptionsFor(server)), openOnStreams(t, []string{server.Addr()})
+	countOf := func(client *nearcache.Client) int {
+		_, nodes, err := askEviction(t.Context(), client)
+		Check(t, err)
+		return nodes
+	}
+	if nodes := countOf(onBus); nodes <= otherPrograms {
+		t.Errorf("the bus node counts %d nodes beside %d other programs", nodes, otherPrograms)
+	}
+	Eventually(t, "the node that tracks counts only itself", func() bool { return countOf(tracks) == 1 })
+}
+
 // askEviction asks a client's first server how it evicts, and how many nodes follow it.
 func askEviction(ctx context.Context, c *nearcache.Client) (byUse bool, nodes int, err error) {
 	answer, ok := touch.AskPolicy(ctx, extension.NodeOf(c).Servers.All()[0])
