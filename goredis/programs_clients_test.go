@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"strconv"
 	"testing"
 	"time"
 
@@ -122,8 +123,9 @@ func (s site) openRueidis(ctx context.Context, t *testing.T, m *meter, dropIn bo
 	check(t, err)
 	channel := ownChannel(t, dropIn)
 	subscriber, release := c.Dedicate()
-	messages := make(chan struct{}, 1)
-	subscriber.SetPubSubHooks(rueidis.PubSubHooks{OnMessage: func(rueidis.PubSubMessage) { messages <- struct{}{} }})
+	published := 0
+	messages := make(chan string, stepsPerPhase) // surplus messages must not block the hook, for which release waits
+	subscriber.SetPubSubHooks(rueidis.PubSubHooks{OnMessage: func(m rueidis.PubSubMessage) { messages <- m.Message }})
 	check(t, subscriber.Do(ctx, c.B().Subscribe().Channel(channel).Build()).Error())
 	send := func(command rueidis.Completed) { check(t, c.Do(ctx, command).Error(), rueidis.Nil) }
 	return &programClient{
@@ -147,8 +149,12 @@ func (s site) openRueidis(ctx context.Context, t *testing.T, m *meter, dropIn bo
 		},
 		send: func(name, key string, args ...string) { send(c.B().Arbitrary(name).Keys(key).Args(args...).Build()) },
 		publishAndReceive: func() {
-			send(c.B().Publish().Channel(channel).Message("hello").Build())
-			<-messages
+			published++
+			want := strconv.Itoa(published)
+			send(c.B().Publish().Channel(channel).Message(want).Build())
+			if got := <-messages; got != want {
+				t.Fatalf("the hook got message %s, want %s (drop-in client: %t)", got, want, dropIn)
+			}
 		},
 		close: func() {
 			release()
