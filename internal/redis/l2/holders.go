@@ -29,6 +29,10 @@ import (
 //  3. The number of keys in the loader call.
 //  4. The TTL of the new lease, in milliseconds.
 type Holders struct {
+	// Grace is added to the time for which a new lease counts as a keepalive. Only tests set it, before their first
+	// read, so that a stalled machine does not look like a dead node.
+	Grace time.Duration
+
 	store *Store
 	id    string
 
@@ -112,7 +116,7 @@ func (h *Holders) Silent(ctx context.Context, holder Holder, lease *Reply) (sile
 		return true, localcache.Never
 	}
 	leased := lease.Fetched.Add(lease.TTL - holder.leaseTTL)
-	if young := leased.Add(silentAfter); localcache.Now() < young {
+	if young := leased.Add(silentAfter + h.Grace); localcache.Now() < young {
 		return false, young
 	}
 	check, isNew := h.checkOf(holder.aliveKey)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/extension"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -24,6 +25,10 @@ func TestClusterFeatures(t *testing.T) {
 	options := OptionsAt("")
 	options.Redis.InitAddress = n.Addresses()
 	other := Open(t, options)
+	// Subtests count the loads of both nodes exactly. Without the grace, a stall of 1 s would cause a hedged load.
+	for _, client := range []*nearcache.Client{n.Client, other} {
+		extension.NodeOf(client).Remote.Holders.Grace = Endless
+	}
 	keys, byOwner := n.Spread(t)
 
 	// A cache of each node under a prefix of the test's own.
