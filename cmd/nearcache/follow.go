@@ -94,7 +94,8 @@ func (t *target) follow(ctx context.Context, prefixes []string, ready func(), te
 }
 
 func (t *target) link(ctx context.Context, node tracking.Node, prefixes []string, tell func(change)) (*tracking.Tracker, error) {
-	options := tracking.Options{Redis: t.at(node.Address), Prefixes: prefixes, All: len(prefixes) == 0, Handler: &listener{node.Address, tell}, Node: node.ID}
+	handler := &listener{ctx: ctx, server: node.Address, tell: tell}
+	options := tracking.Options{Redis: t.at(node.Address), Prefixes: prefixes, All: len(prefixes) == 0, Handler: handler, Node: node.ID}
 	options.Deadline = patience
 	if node.ID != "" {
 		options.Topology = func(tracking.Topology) {} // follow polls the topology itself
@@ -104,6 +105,7 @@ func (t *target) link(ctx context.Context, node tracking.Node, prefixes []string
 
 // A listener is the tracking.Handler of one server. It passes each event to tell.
 type listener struct {
+	ctx    context.Context // ends when the user stops the command
 	server string
 	tell   func(change)
 }
@@ -117,7 +119,8 @@ func (l *listener) Invalidate(key string) { l.say(changed, key, "") }
 func (l *listener) Flush()                { l.say(flushed, "", "") }
 func (l *listener) Confirm(time.Time)     {}
 func (l *listener) Lost(err error) {
-	if !errors.Is(err, tracking.ErrClosed) {
+	stopped := errors.Is(err, tracking.ErrClosed) || l.ctx.Err() != nil // an interrupted Open ends with another error
+	if !stopped {
 		l.say(lost, "", err.Error())
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"io"
 	"strconv"
 	"strings"
 	"syscall"
@@ -63,6 +64,19 @@ func TestWatchForPrograms(t *testing.T) {
 	}
 	if got := strings.Join(events, " "); got != "live change end" {
 		t.Errorf("the events are %s", got)
+	}
+}
+
+// Ctrl-C may arrive after "live" but before tracking.Open has returned. The connection then ends with that cancellation.
+func TestInterruptIsNoLostConnection(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	var losses []string
+	l := &listener{ctx: ctx, tell: func(c change) { losses = append(losses, c.Error) }}
+	l.Lost(io.EOF)
+	interrupt()
+	l.Lost(context.Cause(ctx))
+	if got := strings.Join(losses, ", "); got != "EOF" {
+		t.Errorf("the reported losses are %q, want only EOF", got)
 	}
 }
 
