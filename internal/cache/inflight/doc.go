@@ -8,17 +8,7 @@
 // # Fetches that overtake each other
 //
 // docs/design/coherence.md says when a reader may join a flight. A reader that may not join starts a new flight, which
-// overtakes the older flight. The two commands can reach Redis in either order, so the older flight may find the newer
-// value. The older flight therefore invalidates the key before its readers return. Table.publish lists the steps of
-// that race. There are two exceptions:
-//
-//   - The overtaking flight has returned the same bytes. All readers of the older flight began before the overtaking
-//     flight, so writes in between do not matter.
-//   - The latest flight still waits for a primary's reply, and L1 has no entry and no other token. The latest flight
-//     then asks Redis again if its reply has other bytes.
-//
-// Without these exceptions, each invalidation would make the next reader overtake the running flight. A busy key would
-// never get into L1.
+// overtakes the older flight. Both may fill L1 as long as they find the same content: see overlap.go.
 //
 // GetMany starts the flights of each batch when it sends the batch. If another reader needs an item that is still
 // queued for the loader, that reader starts the load at once. A read that starts before GetMany has cached its results

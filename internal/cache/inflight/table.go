@@ -31,18 +31,15 @@ type Flight[T any] struct {
 	began   localcache.Instant // the result includes every write acknowledged before this instant
 	blocker *Claim             // the load that the flight waits for; guarded by waitGraph
 
-	// The lock of the table's stripe guards the fields below. Only the goroutine that drives the flight changes Token
-	// and exclusive, so that goroutine reads them without the lock.
-	wanted    localcache.Instant // the instant up to which its readers need all writes: see Join
-	done      chan struct{}      // nil until a reader waits
-	successor *Flight[T]         // the next flight of the key, if that began while this flight ran
-	content   string             // the bytes that the flight has found in Redis: see Publish
-	expected  string             // the bytes that an earlier flight has found meanwhile: see Fetch
-	// exclusive means that the flight asks a primary, and took its permission to fill L1 (Token) right after it
-	// invalidated the key. While that token is current, L1 has no entry for the key, and no other flight can store one.
-	exclusive bool
-	fetching  bool // the flight is exclusive, and Fetch is waiting for its reply
-	ended     bool
+	// The lock of the table's stripe guards the fields below. Only the goroutine that drives the flight changes Token,
+	// so that goroutine reads it without the lock.
+	wanted   localcache.Instant // the instant up to which its readers need all writes: see Join
+	done     chan struct{}      // nil until a reader waits
+	overlap  *overlap[T]        // nil while the key has had no other flight at the same time
+	found    Finding            // see Found
+	expected Finding            // what an earlier flight has answered while readers could join this flight
+	ended    bool
+	removed  bool
 
 	loadToken localcache.Token   // lets a load without a lease fill L1, until an invalidation: see ShareLoad
 	loadBegan localcache.Instant // when that load began; 0 unless loadToken is set
@@ -58,8 +55,8 @@ type View interface {
 type Table[T any] struct {
 	View View
 
-	// Ordered means that a later flight never finds an older value than an earlier flight. That holds without Redis,
-	// where all values come from loads that run one at a time.
+	// Ordered means that the caller keeps overlapping flights in order, so the table need not compare them. Without
+	// Redis, all values come from loads that run one at a time. A drop-in client orders its replies itself.
 	Ordered bool
 
 	RegistersKeys bool // the client uses per-key tracking: see servers.Capabilities
@@ -126,18 +123,18 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 			old.wanted = max(old.wanted, wanted)
 			return old, false
 		}
-		// Keep the old flight from filling L1. Otherwise reads could go back in time:
-		//  1. The old flight reads v1. Another client writes v2, and the push is late.
-		//  2. The new flight reads v2, and its reader returns.
-		//  3. The old flight stores v1 in L1, and the same reader gets v1 next.
-		t.View.Invalidate(name.Key, localcache.Local)
 	}
-	f = &Flight[T]{Name: name, Token: t.View.Token(name.Key, from.Shard), Confirmed: watermark >= notBefore, began: localcache.Now(), wanted: wanted}
+	f = &Flight[T]{Name: name, Confirmed: watermark >= notBefore, began: localcache.Now(), wanted: wanted}
 	if from.Primary != nil {
 		f.began = watermark
 	}
 	if old != nil {
-		old.successor, f.exclusive = f, from.Primary == nil
+		t.overtake(old, f)
+	}
+	if old != nil && old.Token.Current() && old.Token.Of(from.Shard) {
+		f.Token = old.Token // during the refill after a reconnect, taking a new token would end this one
+	} else {
+		f.Token = t.View.Token(name.Key, from.Shard)
 	}
 	prepare(&f.Data)
 	lists.Put(&s.flights, name, f)
@@ -165,99 +162,53 @@ func (t *Table[T]) Renew(f *Flight[T], primary *servers.Server) bool {
 	if s.flights[f.Name] != f {
 		return false
 	}
-	t.View.Invalidate(f.Key, localcache.Local)
-	f.Token, f.exclusive = t.View.Token(f.Key, primary.Shard), true
+	t.startAfresh(f)
+	f.Token = t.View.Token(f.Key, primary.Shard)
 	return true
 }
 
-// Fetch calls fetch, which returns what the key holds in Redis. If an earlier flight of the key publishes other bytes
-// meanwhile, nobody can tell which bytes are newer. Fetch then calls fetch again, so that reads do not go back in time.
-func (t *Table[T]) Fetch(f *Flight[T], fetch func() (content string)) {
-	if !f.exclusive {
-		fetch()
-		return
-	}
-	s := t.lock(f.Key)
-	f.fetching = true
-	s.Unlock()
-	content := fetch()
-	s.Lock()
-	expected := f.expected
-	f.fetching, f.expected = false, ""
-	s.Unlock()
-	if expected != "" && expected != content {
-		fetch()
-	}
-}
-
 // Publish ends a flight: it calls set to record the result, and wakes the readers. It reports false, and does nothing,
-// if the flight has already ended. A flight that Join did not create can be published too. content is the key's bytes
-// in Redis, if the result was decoded from them. Empty content counts as unknown.
+// if the flight has already ended. A flight that Join did not create can be published too.
 //
 // The flight stays in the table until Remove, because its leader may fill L1 after Publish. A reader that arrives in
-// between finds the flight, and ends its token. So the leader cannot store an old result over that reader's newer
-// result.
-func (t *Table[T]) Publish(f *Flight[T], content string, set func(*T)) bool {
-	return t.publish(f, localcache.Never, content, set)
+// between starts an overlapping flight.
+func (t *Table[T]) Publish(f *Flight[T], set func(*T)) bool {
+	return t.PublishAsOf(f, localcache.Never, set)
 }
 
 // PublishAsOf is Publish for a result that includes only the writes acknowledged before asOf. It also reports false if
 // one of the flight's readers needs a newer result.
 func (t *Table[T]) PublishAsOf(f *Flight[T], asOf localcache.Instant, set func(*T)) bool {
-	return t.publish(f, asOf, "", set)
-}
-
-func (t *Table[T]) publish(f *Flight[T], asOf localcache.Instant, content string, set func(*T)) bool {
 	s := t.lock(f.Key)
 	defer s.Unlock()
 	if f.ended || f.wanted > asOf {
 		return false
 	}
-	if f.successor != nil && !t.Ordered && !s.reconcile(f, content) {
-		// Commands can reach Redis out of order. Without the invalidation, reads could go back in time:
-		//  1. This flight sends its GET, which is delayed.
-		//  2. A later flight reads v1, and stores it in L1.
-		//  3. Another client writes v2, and this flight reads v2.
-		//  4. This flight's reader gets v2, reads again before the push arrives, and gets v1.
-		t.View.Invalidate(f.Key, localcache.Local)
+	if !f.found.known() {
+		t.endUnknown(f)
 	}
 	set(&f.Data)
-	f.ended, f.content, f.successor = true, content, nil
+	f.ended = true
 	if f.done != nil {
 		close(f.done)
 	}
 	return true
 }
 
-// reconcile reports whether a flight that has ended after a later flight of its key began (overtaken) may skip its
-// invalidation. It may if no later flight can return an older value than content. It may ask the latest flight to
-// compare its reply with content: see Fetch.
-//
-// Always invalidating would be correct, but could keep a busy key out of L1:
-//
-//  1. Flight A invalidates the key, which ends the token of the later flight B.
-//  2. The next reader cannot join B, and starts flight C.
-//  3. B is overtaken too, so it invalidates the key, which ends the token of C.
-func (s *stripe[T]) reconcile(overtaken *Flight[T], content string) bool {
-	if content == "" {
-		return false
-	}
-	if overtaken.successor.content == content {
-		return true
-	}
-	latest := s.flights[overtaken.Name]
-	if latest == nil || !latest.fetching || !latest.Token.Current() || latest.expected != "" && latest.expected != content {
-		return false
-	}
-	latest.expected = content
-	return true
-}
-
-// Remove takes a published flight out of the table.
+// Remove takes a published flight out of the table. It may be called more than once.
 func (t *Table[T]) Remove(f *Flight[T]) {
 	s := t.lock(f.Key)
 	defer s.Unlock()
-	if s.flights[f.Name] == f {
+	if f.removed {
+		return
+	}
+	f.removed = true
+	isLast := s.flights[f.Name] == f
+	if f.overlap != nil {
+		f.overlap.running--
+		isLast = f.overlap.running == 0
+	}
+	if isLast {
 		delete(s.flights, f.Name)
 	}
 	if bit := uint64(1) << f.Key.Part(stripes); len(s.flights) == 0 && t.crowded.Load()&bit != 0 {

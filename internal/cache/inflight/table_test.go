@@ -41,7 +41,7 @@ func TestAFetchThatWasOvertakenIsForNobodyElse(t *testing.T) {
 	if leads(time.Hour) {
 		t.Fatal("a reader with a loose bound has not joined")
 	}
-	table.Publish(first, "", func(value *string) { *value = "newer" })
+	table.Publish(first, func(value *string) { *value = "newer" })
 	table.Remove(first)
 	if result := view.Fill(second.Key, second.Token, "older", localcache.Never, 10); result != localcache.FillInvalidated {
 		t.Errorf("L1 holds the older value: %v", result)
@@ -57,52 +57,66 @@ func TestAFetchThatWasOvertakenEvictsWhatOvertookIt(t *testing.T) {
 	if result := view.Fill(second.Key, second.Token, "older", localcache.Never, 10); result != localcache.Filled {
 		t.Fatal(result)
 	}
-	table.Publish(second, "", func(value *string) { *value = "older" })
+	table.Publish(second, func(value *string) { *value = "older" })
 	table.Remove(second)
-	table.Publish(first, "", func(value *string) { *value = "newer" })
+	table.Publish(first, func(value *string) { *value = "newer" })
 	if _, held := view.FilledAt(first.Key); held {
 		t.Error("L1 still serves the older value")
 	}
 }
 
-// An overtaken fetch does not disturb a later fetch that finds the same bytes. If the bytes differ, the later fetch
-// asks again, or loses its token.
+// Overlapping fetches keep their tokens only if they find the same content, whichever reply comes first.
 func TestOverlappingFetchesCompareWhatTheyFound(t *testing.T) {
-	set := func(*string) {}
-	for later, same := range map[string]bool{"found": true, "older": false} {
-		t.Run("the later fetch is running and finds "+later, func(t *testing.T) {
-			_, table, first, second, _ := twoFlights(t)
-			fetches := 0
-			table.Fetch(second, func() string {
-				if fetches++; fetches == 1 {
-					table.Publish(first, "found", set)
+	findings := []Finding{Stored("a"), Stored("b"), Stored(""), Missing(), Unknown()}
+	for _, early := range findings {
+		for _, late := range findings {
+			for _, inOrder := range []bool{true, false} {
+				_, table, first, second, _ := twoFlights(t)
+				if !inOrder {
+					first, second = second, first
 				}
-				return later
-			})
-			if (fetches == 1) != same || !second.Token.Current() {
-				t.Errorf("%d fetches; the token is current: %v", fetches, second.Token.Current())
+				table.Found(first, early)
+				usable := table.Found(second, late)
+				same := early == late
+				if first.Token.Current() != same || second.Token.Current() != same {
+					t.Errorf("%v, then %v: a token is current: %v", early, late, !same)
+				}
+				// A reader can join the later flight after it has got the earlier flight's answer.
+				if mayGoBack := inOrder && early.known() && !same; usable == mayGoBack {
+					t.Errorf("%v, then %v, in order: %v: the reply is usable: %v", early, late, inOrder, usable)
+				}
 			}
-		})
-		t.Run("the later fetch has published "+later, func(t *testing.T) {
-			_, table, first, second, _ := twoFlights(t)
-			table.Publish(second, later, set)
-			if table.Publish(first, "found", set); second.Token.Current() != same {
-				t.Errorf("the token is current: %v", !same)
-			}
-		})
-	}
-	t.Run("the later fetch has its reply", func(t *testing.T) {
-		_, table, first, second, _ := twoFlights(t)
-		table.Fetch(second, func() string { return "older" })
-		if table.Publish(first, "found", set); second.Token.Current() {
-			t.Error("L1 may store the older value")
 		}
-	})
+	}
+}
+
+// A slow flight is also compared with a flight that begins after the one that overtook it has ended.
+func TestOverlapLastsUntilItsLastFlightIsRemoved(t *testing.T) {
+	_, table, slow, second, leads := twoFlights(t)
+	end := func(f *Flight[string], value string) {
+		table.Found(f, Stored(value))
+		table.Publish(f, func(*string) {})
+		table.Remove(f)
+		table.Remove(f)
+	}
+	flights := table.stripes[slow.Key.Part(stripes)].flights
+	end(second, "old")
+	if !leads(time.Hour) {
+		t.Fatal("a reader has joined a flight that has ended")
+	}
+	end(flights[slow.Name], "new")
+	if slow.Token.Current() {
+		t.Error("the slow flight may store the old value")
+	}
+	end(slow, "old")
+	if len(flights) != 0 {
+		t.Error("a flight stays in the table")
+	}
 }
 
 func TestAnOvertakenFlightGetsNoNewToken(t *testing.T) {
 	_, table, first, second, _ := twoFlights(t)
-	if table.Renew(first, nil) || first.Token.Current() || !second.Token.Current() {
+	if table.Renew(first, nil) || !second.Token.Current() {
 		t.Error("the overtaken flight has displaced the later one")
 	}
 }

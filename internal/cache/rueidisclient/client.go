@@ -54,6 +54,7 @@ func New(config Config) (*Client, error) {
 	replies := dropin.New(config.Config)
 	r := &Client{config: config, servers: config.Servers, replies: replies}
 	r.flights.View = replies.View()
+	r.flights.Ordered = true
 	r.passThrough = r.passThroughTo(config.Servers.Client)
 	r.uncached = config.DisableCache || rueidismsg.Check() != nil
 	warnOfUnknownVersion(config.Servers.Logger)

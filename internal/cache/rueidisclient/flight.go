@@ -56,7 +56,7 @@ func watermarkTooOld(s *servers.Server, q *dropin.Query) bool { return s.Shard.A
 // nothing. If the flight is not marked as answered, those readers start over.
 func (r *Client) finish(read *remoteRead) {
 	if read.flight != nil {
-		r.flights.Publish(read.flight, "", func(*flightResult) {})
+		r.flights.Publish(read.flight, func(*flightResult) {})
 		r.flights.Remove(read.flight)
 	}
 	if read.miss != nil {

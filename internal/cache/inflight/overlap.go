@@ -1,0 +1,120 @@
+package inflight
+
+import "github.com/go-nearcache/nearcache/localcache"
+
+// The commands of two overlapping flights can reach Redis in either order, so nobody can tell whose reply is newer.
+// Reads could then go back in time:
+//
+//  1. One flight reads v1. Another client writes v2, and the push is late.
+//  2. The other flight reads v2, and its reader returns.
+//  3. The first flight stores v1 in L1, and the same reader gets v1 next.
+//
+// One rule prevents that:
+//
+//	A flight that finds other content than the last overlapping flight has found invalidates the key locally.
+//
+// The order of equal replies does not matter. So the flights of an unchanged key never end each other's tokens, and the
+// first one fills L1 however many follow it. test/model/flights.pml checks the rule.
+
+// A Finding is what a flight has found in Redis. The zero Finding means that nothing has been found yet.
+type Finding struct {
+	kind  findingKind
+	bytes string
+}
+
+type findingKind uint8
+
+const (
+	nothingYet findingKind = iota
+	storedBytes
+	missingKey
+	unknownResult
+)
+
+// Stored is the finding for a key that holds a value or a not-found marker.
+func Stored(bytes string) Finding { return Finding{storedBytes, bytes} }
+
+// Missing is the finding for a key that does not exist, for a flight whose answer is therefore "not found".
+func Missing() Finding { return Finding{kind: missingKey} }
+
+// Unknown is the finding of a flight whose result cannot be compared, because it loads, waits for a load, or fails.
+func Unknown() Finding { return Finding{kind: unknownResult} }
+
+func (f Finding) known() bool { return f.kind == storedBytes || f.kind == missingKey }
+
+func (f Finding) conflictsWith(next Finding) bool { return f.kind != nothingYet && f != next }
+
+// An overlap is what the overlapping flights of one key share. The lock of the table's stripe guards it.
+type overlap[T any] struct {
+	latest  *Flight[T] // the only flight that readers may join; it stays in the table until all are removed
+	running int        // the flights that have not been removed
+	found   Finding    // what any of the flights has found last
+}
+
+// overtake makes next the latest flight of a key, in place of old. Call it before next takes its token.
+func (t *Table[T]) overtake(old, next *Flight[T]) {
+	if old.overlap == nil {
+		old.overlap = &overlap[T]{running: 1, found: old.found}
+	}
+	next.overlap = old.overlap
+	next.overlap.latest = next
+	next.overlap.running++
+	// Any answer conflicts with a load. Invalidating now instead of then saves the new flight's own token.
+	if old.found == Unknown() || old.overlap.found == Unknown() {
+		t.startAfresh(next)
+	}
+}
+
+// startAfresh invalidates the key of the latest flight. Nothing that was found before can then be in L1 or get there,
+// so later replies need no comparison with it.
+func (t *Table[T]) startAfresh(latest *Flight[T]) {
+	t.View.Invalidate(latest.Key, localcache.Local)
+	latest.found = Finding{}
+	if latest.overlap != nil {
+		latest.overlap.found = Finding{}
+	}
+}
+
+// Found records what a flight has found. Call it before that content reaches L1 or a reader.
+//
+// It reports false if the flight must fetch its key again. That happens if an earlier flight has answered with other
+// content during the fetch. A reader may have got that answer, and then joined this flight.
+func (t *Table[T]) Found(f *Flight[T], found Finding) (usable bool) {
+	s := t.lock(f.Key)
+	defer s.Unlock()
+	usable = !f.expected.conflictsWith(found)
+	f.expected = Finding{}
+	t.compare(f, found)
+	return usable
+}
+
+// compare applies the rule of this file. The caller holds the lock.
+func (t *Table[T]) compare(f *Flight[T], found Finding) {
+	if t.Ordered {
+		return
+	}
+	f.found = found
+	o := f.overlap
+	if o == nil {
+		return
+	}
+	if o.found.conflictsWith(found) {
+		t.View.Invalidate(f.Key, localcache.Local)
+	}
+	o.found = found
+	if f.overtaken() && found.known() && o.latest.Token.Current() {
+		o.latest.expected = found
+	}
+}
+
+// endUnknown is compare for a flight that ends without a reply as its result. Two such results may differ too, so an
+// overtaken flight always invalidates the key. The caller holds the lock.
+func (t *Table[T]) endUnknown(f *Flight[T]) {
+	t.compare(f, Unknown())
+	if f.overtaken() && !t.Ordered {
+		t.View.Invalidate(f.Key, localcache.Local)
+	}
+}
+
+// overtaken reports whether a later flight of the key has begun. The caller holds the lock.
+func (f *Flight[T]) overtaken() bool { return f.overlap != nil && f.overlap.latest != f }
