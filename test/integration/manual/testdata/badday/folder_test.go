@@ -12,6 +12,8 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
 type (
@@ -100,6 +102,30 @@ func oldChannel(w *world) recipe {
 		}
 	}
 	return r
+}
+
+// An old node reads Redis when it gets the message, so the deletion must have arrived by then.
+func TestMessageFollowsASlowDeletion(t *testing.T) {
+	const delay = 10 * time.Millisecond
+	for _, timeout := range []time.Duration{0, delay / 2, time.Minute} {
+		virtualtime.Test(t, func(t *testing.T) {
+			w := newWorld(t, day{}, folder(t))
+			w.openUsers()
+			must(users.Get(t.Context(), id))
+			w.faults.Stall(nearcachetest.Data, nearcachetest.ToServer)
+			arrival := time.Now().Add(delay)
+			time.AfterFunc(delay, w.faults.Heal)
+			publishKey = func(context.Context, string) error {
+				if time.Now().Before(arrival) {
+					t.Errorf("with a timeout of %v, the message overtakes the deletion", timeout)
+				}
+				return nil
+			}
+			request, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			testutil.Check(t, userChanged(request, users, id))
+		})
+	}
 }
 
 // A binlogSource stands in for a MySQL server that has sent an event, and makes its row visible only 1.5 s later.
