@@ -77,7 +77,11 @@ func (a *api) putAirport(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), 3*time.Second)
 	defer cancel()
 	saveErr := a.database.save(ctx, airport)
-	// A failed save may have committed, or may still commit. So always invalidate, with the context of the save.
+	if errors.Is(saveErr, errNoConnection) {
+		a.fail(w, r, saveErr) // nothing has changed, and an invalidation would add loads to a full pool
+		return
+	}
+	// Any other failed save may have committed, or may still commit. So invalidate, with the context of the save.
 	// If that context has ended, the node repeats the deletion a second later.
 	err := a.airports.Delete(ctx, code)
 	switch {

@@ -28,6 +28,9 @@ type database interface {
 // errNoRows stands for your driver's error, such as sql.ErrNoRows.
 var errNoRows = errors.New("no rows")
 
+// errNoConnection means that save has sent nothing. Join it with the error of db.Conn or db.BeginTx.
+var errNoConnection = errors.New("no database connection")
+
 // A fileDatabase keeps one file for each saved airport, so the nodes on one machine share it without any set-up.
 type fileDatabase struct{ dir string }
 
@@ -55,7 +58,7 @@ func (db fileDatabase) airport(_ context.Context, code string) (Airport, error) 
 
 func (db fileDatabase) save(_ context.Context, airport Airport) error {
 	if err := os.MkdirAll(db.dir, 0o700); err != nil {
-		return err
+		return errors.Join(errNoConnection, err)
 	}
 	file, err := os.CreateTemp(db.dir, "new-")
 	if err != nil {

@@ -234,6 +234,31 @@ func TestFailedSaveInvalidates(t *testing.T) {
 	}
 }
 
+// A busyDatabase has no connection for a save.
+type busyDatabase struct{ fileDatabase }
+
+func (busyDatabase) save(context.Context, Airport) error {
+	return errors.Join(errNoConnection, context.DeadlineExceeded)
+}
+
+func TestSaveWithoutAConnectionInvalidatesNothing(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		db := busyDatabase{fileDatabase{t.TempDir()}}
+		client := nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{Prefixes: []string{prefix}})
+		airports, err := newAirportCache(client, db)
+		testutil.Check(t, err)
+		testutil.Check(t, airports.Set(t.Context(), "SIN", Airport{Name: "cached"}))
+
+		routes := &api{airports: airports, database: db, logger: slog.New(slog.DiscardHandler)}
+		put := httptest.NewRequestWithContext(t.Context(), "PUT", "/airports/SIN", strings.NewReader(`{"name":"Changi"}`))
+		response := httptest.NewRecorder()
+		routes.handler().ServeHTTP(response, put)
+		if got, err := airports.Get(t.Context(), "SIN"); got.Name != "cached" || response.Code < 500 {
+			t.Errorf("SIN = %+v, %v after the status %d", got, err, response.Code)
+		}
+	})
+}
+
 // A lateDatabase returns when the request is cancelled, and leaves the commit to the test.
 type lateDatabase struct {
 	fileDatabase

@@ -44,12 +44,14 @@ type Auth struct {
 // NewAuth needs "auth:" in Options.Prefixes. FailSafe and ServeStale must stay off, because they could serve a revoked key.
 func NewAuth(client *nearcache.Client, db Database) (*Auth, error) {
 	const ttl = time.Minute // a revoked key works for at most this long if Redis loses the deletion in a failover or a restart
+	// A failed write invalidates even if it got no connection. So both caches together must leave room in the pool.
+	const maxLoads = 10
 	keys, keysErr := nearcache.New(client, nearcache.Config[Key]{
-		Name: "api-keys", Prefix: "auth:key:", Load: db.Key, TTL: ttl,
+		Name: "api-keys", Prefix: "auth:key:", Load: db.Key, TTL: ttl, MaxConcurrentLoads: maxLoads,
 		NegativeTTL: time.Minute, // a client that repeats a revoked key costs no queries
 	})
 	users, usersErr := nearcache.New(client, nearcache.Config[User]{
-		Name: "api-users", Prefix: "auth:user:", Load: db.User, TTL: ttl,
+		Name: "api-users", Prefix: "auth:user:", Load: db.User, TTL: ttl, MaxConcurrentLoads: maxLoads,
 		NegativeTTL: time.Minute, // the key of a deleted user costs no queries either
 	})
 	if err := errors.Join(keysErr, usersErr); err != nil {

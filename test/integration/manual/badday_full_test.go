@@ -9,16 +9,16 @@ import (
 	"testing"
 )
 
-func TestBadDays(t *testing.T) { testBadDays(t, "folder_test.go", onFiles) }
+func TestBadDays(t *testing.T) { testBadDays(t, "folder_test.go", "runDays", onFiles) }
 
 // scripts/test-full leaves this test to the nightly run, because of its name.
 func TestBadDaysOnDatabases(t *testing.T) {
-	testBadDays(t, "sql_test.go", onDatabases, declaration(t, "docs/guide.md", "func newOrders("))
+	testBadDays(t, "sql_test.go", "runDaysWithPool", onDatabases, declaration(t, "docs/guide.md", "func newOrders("))
 }
 
 // testBadDays appends the writing blocks for some sources to a file in testdata/badday, and runs their recipes.
-// more has further code that the recipes need.
-func testBadDays(t *testing.T, file string, sources []string, more ...string) {
+// runner names the function that runs them. more has further code that the recipes need.
+func testBadDays(t *testing.T, file, runner string, sources []string, more ...string) {
 	const folder = "test/integration/manual/testdata/badday/"
 	parts := append([]string{read(t, folder+file)}, more...)
 	recipes := make(map[string]string) // for each source, the elements of a map literal
@@ -34,8 +34,8 @@ func testBadDays(t *testing.T, file string, sources []string, more ...string) {
 		}
 	}
 	for _, source := range sources {
-		const test = "func Test_%s(t *testing.T) { runDays(t, %[1]s(t), map[string]func(*world) recipe{%s}) }"
-		parts = append(parts, fmt.Sprintf(test, source, recipes[source]))
+		const test = "func Test_%s(t *testing.T) { %s(t, %[1]s(t), map[string]func(*world) recipe{%[3]s}) }"
+		parts = append(parts, fmt.Sprintf(test, source, runner, recipes[source]))
 	}
 	testPackage(t, map[string]string{"days_test.go": read(t, folder+"days_test.go"), file: strings.Join(parts, "\n")})
 }

@@ -47,7 +47,7 @@ var writingBlocks = []writingBlock{
 }
 
 var writingCall = regexp.MustCompile(
-	`(\.(Set|SetMany|Update\w*|Touch|Del|Delete\w*|Invalidate\w*|Forget|Clear|Flush|Exec|ExecContext|Save|Create)|\bwrite|\bchanged)\(`)
+	`(\.(Set|SetMany|Update\w*|Touch|Del|Delete\w*|Invalidate\w*|Forget|Clear|Flush|Exec|ExecContext|Save|Create)|\bexecute|\bwrite|\bchanged)\(`)
 
 // writingCode returns the Go blocks of a page that write or invalidate, except for those that are tests.
 func writingCode(t *testing.T, page string) []string {

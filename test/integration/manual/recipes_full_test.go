@@ -3,13 +3,14 @@
 package manual_test
 
 import (
+	"flag"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 )
 
-func TestGuide(t *testing.T)    { testPage(t, "guide", "guide_test.go") }
+func TestGuide(t *testing.T)    { testPage(t, "guide", "guide_test.go", "guide_postgres_test.go") }
 func TestRecipes(t *testing.T)  { testPage(t, "recipes", "recipes_test.go", "hotkey_test.go") }
 func TestAdopting(t *testing.T) { testPage(t, "adopting", "adopting_test.go") }
 
@@ -24,7 +25,7 @@ func testPage(t *testing.T, page string, tests ...string) {
 	testPackage(t, files)
 }
 
-// testPackage runs the tests of a package that consists of the given files.
+// testPackage runs the tests of a package that consists of the given files, and the benchmarks that -bench selects.
 func testPackage(t *testing.T, files map[string]string) {
 	t.Helper()
 	module := newModule(t)
@@ -34,5 +35,6 @@ func testPackage(t *testing.T, files map[string]string) {
 	for name, text := range files {
 		check(t, os.WriteFile(filepath.Join(module, name), []byte(text), 0o600))
 	}
-	t.Log(goCommand(t, module, "test", "-vet=off"))
+	benchmarks := flag.Lookup("test.bench").Value.String()
+	t.Log(goCommand(t, module, "test", "-vet=off", "-benchtime=1x", "-bench="+benchmarks))
 }

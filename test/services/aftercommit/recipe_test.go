@@ -91,8 +91,12 @@ func load(ctx context.Context, id uint) (user User, err error) {
 
 func save(ctx context.Context, user *User) error {
 	return write(ctx, func(ctx context.Context) error {
-		err := orm.WithContext(ctx).Save(user).Error            // or Create, Updates, Delete
-		return errors.Join(err, changed(ctx, userKey(user.ID))) // a new user has its ID only now
+		return orm.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
+			if err := tx.Save(user).Error; err != nil { // or Create, Updates, Delete
+				return err
+			}
+			return changed(ctx, userKey(user.ID)) // a new user has its ID only now
+		})
 	})
 }
 

@@ -135,3 +135,29 @@ func TestHotKey(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) { wantFigures(t, "`Delete` after each commit", runHotKey(t, usual, true)) })
 	virtualtime.Test(t, func(t *testing.T) { wantFigures(t, "this recipe", runHotKey(t, newStock, false)) })
 }
+
+func TestHotKeyNeedsClearAfterItsRollout(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		redis, row := nearcachetest.NewRedis(t), new(hotRow)
+		options := nearcache.Options{Prefixes: []string{"stock:"}}
+		oldConfig := nearcache.Config[int]{Name: "stock", Prefix: "stock:", Load: row.load}
+		old := must(nearcache.New(redis.NewClient(t, options), oldConfig))
+		must(old.Get(t.Context(), "42"))
+		check(old.Close(t.Context()))
+
+		stock := must(newStock(redis.NewClient(t, options), row.load))
+		seesCommit := func() bool {
+			before := must(stock.Get(t.Context(), "42"))
+			row.commit()
+			time.Sleep(520 * time.Millisecond) // the page's bound
+			return must(stock.Get(t.Context(), "42")) > before
+		}
+		if seesCommit() {
+			t.Error("the old release's value is gone, so the page need not ask for Clear")
+		}
+		must(stock.Clear(t.Context(), nearcache.BulkOptions{}))
+		if !seesCommit() {
+			t.Error("the value is stale after Clear")
+		}
+	})
+}

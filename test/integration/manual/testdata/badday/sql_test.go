@@ -17,6 +17,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/test/services/sqltest"
 )
 
@@ -49,6 +50,39 @@ func tableOn(server sqltest.Server) func(*world) source {
 			},
 			rename: func(name string) error { return direct.Model(&User{ID: 42}).Update("name", name).Error },
 		}
+	}
+}
+
+// runDaysWithPool adds a day on which each block times out in the pool's queue.
+func runDaysWithPool(t *testing.T, newSource func(*world) source, recipes map[string]func(*world) recipe) {
+	runDays(t, newSource, recipes)
+	for name, newRecipe := range recipes {
+		t.Run(name+"/the pool is full", func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
+				w := newWorld(t, day{}, newSource)
+				w.testFullPool(newRecipe(w))
+			})
+		})
+	}
+}
+
+// A block without a connection must not invalidate. A write-through cache cannot tell, so it must limit its loads.
+func (w *world) testFullPool(r recipe) {
+	w.wantCached(oldName)
+	testutil.Check(w, w.rename("reloaded")) // only an invalidation reveals this change
+	db.SetMaxOpenConns(1)
+	defer must(db.Conn(w.Context())).Close()
+
+	request, cancel := context.WithTimeout(w.Context(), time.Second)
+	defer cancel()
+	if err := r.run(request); !errors.Is(err, context.DeadlineExceeded) {
+		w.Errorf("the block returned %v, want a timeout", err)
+	}
+	time.Sleep(3 * time.Second) // for a second deletion
+	if config.Store == nil {
+		w.wantCached(oldName)
+	} else if config.MaxConcurrentLoads == 0 {
+		w.Error("the write-through cache has no MaxConcurrentLoads")
 	}
 }
 
