@@ -18,6 +18,7 @@ import (
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -63,24 +64,38 @@ const slowReads = `
 	CREATE VIEW users AS SELECT id, slowly(name) AS name FROM stored;
 	CREATE RULE updates AS ON UPDATE TO users DO INSTEAD UPDATE stored SET name = NEW.name WHERE id = OLD.id`
 
-// The guide's MaxConcurrentLoads protects a pool of 21, but not one of 10.
+// An overload is a service whose table gets locked.
+type overload struct {
+	rename    renamer
+	poolSize  int
+	unlimited bool // without the guide's MaxConcurrentLoads of 20
+}
+
 func BenchmarkLockedTable(b *testing.B) {
-	for _, poolSize := range []int{10, 21} {
-		b.Run(fmt.Sprint("guide,pool=", poolSize), func(b *testing.B) {
-			if last := lastFailureAfterLock(b, rename, poolSize); last > 5*time.Second {
+	for _, o := range []overload{{rename, 21, false}, {rename, 10, false}, {rename, 10, true}} {
+		b.Run(fmt.Sprint("guide,pool=", o.poolSize, ",unlimited=", o.unlimited), func(b *testing.B) {
+			if last := o.lastFailureAfterLock(b); last > 5*time.Second {
 				b.Errorf("a request failed %v after the lock", last)
 			}
 		})
 	}
-	b.Run("always deleting,pool=10", func(b *testing.B) { lastFailureAfterLock(b, renameOnPool, 10) })
+	b.Run("always deleting,pool=10,unlimited=true", func(b *testing.B) {
+		overload{renameOnPool, 10, true}.lastFailureAfterLock(b)
+	})
 }
 
 // lastFailureAfterLock keeps 70 % of the pool busy, locks the table for 3 s, and sends requests for another 20 s.
-func lastFailureAfterLock(b *testing.B, rename renamer, poolSize int) time.Duration {
-	rows := 20 * poolSize
-	admin := must(sql.Open("pgx", startService(b, poolSize, rows).URL()))
+func (o overload) lastFailureAfterLock(b *testing.B) time.Duration {
+	rows := 20 * o.poolSize
+	admin := must(sql.Open("pgx", startService(b, o.poolSize, rows).URL()))
 	defer admin.Close()
 	must(admin.Exec(slowReads))
+	if o.unlimited {
+		check(users.Close(b.Context()))
+		users = must(nearcache.New(client, nearcache.Config[User]{
+			Name: "users", Prefix: "user:", Load: loadUser, Version: nearcache.VersionOf[User](),
+		}))
+	}
 
 	var requests sync.WaitGroup
 	var lastFailure atomic.Int64
@@ -101,9 +116,9 @@ func lastFailureAfterLock(b *testing.B, rename renamer, poolSize int) time.Durat
 		_, err := users.Get(ctx, id)
 		return err
 	}
-	write := func(ctx context.Context, id string) error { return rename(ctx, id, "new") }
-	requests.Go(func() { send(60*poolSize, read) })
-	requests.Go(func() { send(4*poolSize, write) })
+	write := func(ctx context.Context, id string) error { return o.rename(ctx, id, "new") }
+	requests.Go(func() { send(60*o.poolSize, read) })
+	requests.Go(func() { send(4*o.poolSize, write) })
 
 	time.Sleep(3 * time.Second)
 	must(admin.Exec("BEGIN; LOCK TABLE stored; SELECT pg_sleep(3); COMMIT"))
@@ -139,7 +154,7 @@ func BenchmarkCancelledWrites(b *testing.B) {
 
 func staleRowsAfterCancelledWrites(b *testing.B, rename renamer) (stale int) {
 	const rows = 250
-	startService(b, 30, rows)
+	startService(b, 60, rows)
 	must(db.Exec(lateCommits))
 	var writes sync.WaitGroup
 	for id := range rows {
@@ -152,7 +167,7 @@ func staleRowsAfterCancelledWrites(b *testing.B, rename renamer) (stale int) {
 			time.Sleep(50 * time.Millisecond) // the first deletion arrives
 			must(users.Get(b.Context(), strconv.Itoa(id)))
 		})
-		time.Sleep(40 * time.Millisecond)
+		time.Sleep(80 * time.Millisecond)
 	}
 	writes.Wait()
 	time.Sleep(2 * time.Second) // the second deletion, and MaxStaleness
