@@ -24,7 +24,6 @@ type Counts struct {
 
 	LocalUnstored atomic.Uint64 // hits on a loaded value that only L1 holds
 	LookedBefore  atomic.Uint64 // misses of Pipeline.Cached; the read that follows counts each again
-	Changes       atomic.Uint64 // invalidations of any cause
 }
 
 // Lookups returns how many reads L1 answered with a value within their staleness bound, how many it did not answer, and

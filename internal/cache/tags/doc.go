@@ -20,8 +20,9 @@
 //   - Another release of the program may give an item other tags, and so another location. Each release records its
 //     tags in the item's registry key before it loads or writes. A writer reads that key after changing the database,
 //     and deletes the other copies. A load that is recorded later has seen the change.
-//   - While Redis is unavailable, readers use a throwaway generation, and their loads have no lease. That generation
-//     changes with every write or invalidation that the node learns of.
+//   - While an item's generations are unavailable, readers use its substitute location, and their loads have no lease.
+//     A write of the item, an invalidation of its tags or an answer from its real location outdates that copy: see
+//     outage.go.
 //   - Without Redis, a node derives the generation from the tag and its count of invalidations, so concurrent readers
 //     agree and share loads.
 package tags

@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
-	"strings"
 	"time"
 )
 
@@ -70,18 +69,3 @@ func (g Generation) Locate(key string) string {
 
 // KeyOf is the inverse of Generation.Locate.
 func KeyOf(location string) string { return location[LocationBytes:] }
-
-// throwaway returns a substitute generation for reads that cannot get the real generation, as during a Redis outage. It
-// changes with each write and invalidation that this node knows of. Its first six bytes are zero, so Findable can
-// recognize it. They make eight whole base64 digits, too many to occur by chance.
-//
-// Redis never holds an item under this generation. The pipeline shares such loads and caches their results as it does
-// for any other load without a lease.
-func (x *Index) throwaway() (g Generation) {
-	binary.BigEndian.PutUint64(g[8:], x.changes.Load()+x.Generations.Changes())
-	return g
-}
-
-// Findable reports whether writers can find an item at a location. They cannot if the location has the throwaway
-// generation of an outage. Findable implements readthrough.Registry.
-func (x *Index) Findable(location string) bool { return !strings.HasPrefix(location, "AAAAAAAA") }

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
@@ -107,7 +109,7 @@ func TestTheLoserOfACreationUsesTheWinnersGeneration(t *testing.T) {
 	}
 }
 
-func TestReadersShareAThrowawayLocationDuringAnOutage(t *testing.T) {
+func TestReadersShareASubstituteLocationDuringAnOutage(t *testing.T) {
 	f := fake{down: errs.ErrUnavailable}
 	x := f.index("a")
 	if _, err := x.Locate(t.Context(), "k", Reader{}); !errors.Is(err, errs.ErrUnavailable) {
@@ -120,11 +122,33 @@ func TestReadersShareAThrowawayLocationDuringAnOutage(t *testing.T) {
 		"an invalidation": func() { must(t, x.InvalidateAll(t.Context())) },
 		"a deletion":      func() { _, _ = write(t, &f, x, deleting) },
 	} {
-		before := locate(t, x, 0)
-		if end(); locate(t, x, 0) == before {
-			t.Errorf("the location outlasts %s", name)
+		locate(t, x, 0)
+		f.evicted = nil
+		end()
+		if location := locate(t, x, 0); !slices.Contains(f.evicted, location) {
+			t.Errorf("the copy outlasts %s", name)
 		}
 	}
+}
+
+func TestTheRecordsOfAnOutageExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := fake{down: errs.ErrUnavailable}
+		x := f.index("a")
+		for i := range 1000 {
+			x.Answered(x.prepareSubstitute(strconv.Itoa(i)))
+			time.Sleep(x.MaxStaleness / 10)
+		}
+		if n := len(x.outage.records); n < 10 || n > 25 {
+			t.Errorf("%d records at ten items per MaxStaleness", n)
+		}
+		f.down = nil
+		time.Sleep(2 * x.MaxStaleness)
+		locate(t, x, 0)
+		if x.InOutage() || x.outage.records != nil {
+			t.Errorf("%d records outlast the outage", len(x.outage.records))
+		}
+	})
 }
 
 func TestAWriteDeletesTheItemOfAnotherRelease(t *testing.T) {
