@@ -1,6 +1,6 @@
 /*
  * One key that Redis holds, and the readers of one node: monotonic reads while fetches overlap, as docs/design/coherence.md describes them
- * under "Shared fetches". Requests and replies overtake each other, and pushes are late. A value is the number of writes that produced it.
+ * under "Overlapping fetches". Requests and replies overtake each other, and pushes are late. A value is the number of writes that produced it.
  *
  * The macros that take away one precaution each are listed in test/model/check, with the property that then fails.
  */
@@ -12,37 +12,73 @@
 #define READERS 3 /* each reads once, and leads at most one flight, which has its number */
 #endif
 #ifndef WAITS
-#define WAITS 1   /* flights that find a lease, wait, and fetch again */
+#define WAITS 1   /* flights that find a lease, and then fetch again or load */
 #endif
 
 #define NONE 255
+#define UNKNOWN 254
 
 byte value;                    /* in Redis */
 bool due;                      /* a push is under way */
 byte tokens;                   /* a bit for each flight whose token is current */
 byte entry = NONE;             /* in L1 */
 byte latest;                   /* the flight in the table; 0 is none */
+byte running;                  /* the flights that have not been removed */
+bool overlap;                  /* the flight in the table has overtaken another */
+byte found = NONE;             /* what any of the flights has found last */
 byte waits = WAITS;
 byte returned;                 /* the newest value that a read has returned */
 
 typedef Flight {
-	byte successor;
-	byte content = NONE;   /* once it is published */
+	byte result = NONE;    /* once it is published */
 	byte expected = NONE;
-	bool exclusive, fetching
+	bool unknown
 };
 Flight flight[READERS + 1];
 
 #define current(f) ((tokens & (1 << f)) != 0)
 
-/* Whether a flight has yet to compare its reply with what is expected of it. */
-#ifdef EXPECTED_LATE
-#define compares(f) true
-#else
-#define compares(f) flight[f].fetching
-#endif
-
 inline invalidate() { tokens = 0; entry = NONE }
+
+inline startAfresh() { invalidate(); found = NONE }
+
+inline compare(content) {
+	if
+#ifndef CONFLICT_IGNORED
+	:: overlap && found != NONE && found != content -> invalidate()
+#else
+	:: false
+#endif
+	:: else
+	fi;
+	found = content;
+	flight[me].unknown = (content == UNKNOWN);
+	if
+	:: latest != me && content != UNKNOWN && current(latest) -> flight[latest].expected = content
+	:: else
+	fi
+}
+
+inline fill() {
+	if
+	:: current(me) -> entry = got; replaces = false
+	:: skip /* L1 may refuse it */
+	fi
+}
+
+inline dropReplaced() {
+	if
+	:: replaces -> replaces = false; invalidate()
+	:: else
+	fi
+}
+
+/* The leader's read returns when its flight is published. */
+inline finish() {
+	assert(got >= floor); /* ORDERED: no read returns less than one that ended before it began */
+	returned = (got > returned -> got : returned);
+	floor = 0
+}
 
 active proctype Server() {
 	byte writes = WRITES;
@@ -55,90 +91,84 @@ end:	do
 
 proctype Reader(byte me) {
 	byte floor, got, joined;
+	bool replaces;
 
 	atomic {
 		floor = returned;
 		if
-		:: entry != NONE -> got = entry; goto serve
-		:: latest != 0 && current(latest) && flight[latest].content == NONE -> joined = latest; goto wait
-		:: entry == NONE || latest != 0 -> /* also if it could join: its bound may be too strict */
+		:: entry != NONE -> got = entry; finish(); goto done
+		:: latest != 0 && current(latest) && flight[latest].result == NONE -> joined = latest; goto wait
+		:: true -> /* also if it could hit or join: its bound may be too strict */
+			overlap = (latest != 0);
 			if
-			:: latest != 0 -> invalidate(); flight[latest].successor = me; flight[me].exclusive = true
+			:: overlap && (found == UNKNOWN || flight[latest].unknown) -> startAfresh()
 			:: else
 			fi;
 			tokens = tokens | (1 << me);
-			latest = me
+			replaces = (entry != NONE);
+			latest = me; running++
 		fi
 	};
 	atomic {
 		if
-		:: waits > 0 -> waits--
+		:: waits > 0 && flight[me].expected == NONE -> waits--; compare(UNKNOWN); dropReplaced()
 		:: goto fetch
-		fi;
-		if
-#ifdef RENEW_ANYWAY
-		:: true ->
-#else
-		:: latest == me ->
-#endif
-			invalidate(); tokens = 1 << me; flight[me].exclusive = true
-		:: else
 		fi
+	};
+	atomic {
+		if
+		:: latest == me -> startAfresh(); tokens = 1 << me; flight[me].unknown = false; goto fetch
+		:: goto fetch
+		:: got = value /* a load */
+		fi
+	};
+	atomic {
+		compare(UNKNOWN);
+		if
+		:: latest != me -> invalidate()
+		:: else
+		fi;
+		flight[me].result = got; finish(); goto remove
 	};
 
-fetch:	flight[me].fetching = flight[me].exclusive;
-	got = value;
+fetch:	got = value;
+#ifdef FILL_BEFORE_COMPARE
+	atomic { fill() };
+#endif
 	atomic {
-		flight[me].fetching = false;
+		compare(got);
 		if
 #ifndef EXPECTED_IGNORED
-		:: flight[me].expected != NONE && flight[me].expected != got -> flight[me].expected = NONE; goto again
+		:: flight[me].expected != NONE && flight[me].expected != got -> flight[me].expected = NONE; goto fetch
 #else
 		:: false
 #endif
-		:: else
-		fi;
-		flight[me].expected = NONE;
-		goto fill
-	};
-again:	got = value;
-
-fill:	atomic {
-		if
-		:: current(me) -> entry = got
-		:: skip /* L1 may refuse it */
+		:: else -> flight[me].expected = NONE
 		fi
 	};
+	if
+	:: atomic { fill(); dropReplaced() };
+	   atomic { flight[me].result = got; finish() }
+	:: atomic { !replaces -> flight[me].result = got; finish() }; /* a batch answers before it has its TTLs */
+	   atomic { fill() }
+	fi;
 
-	/* Publish. */
-	atomic {
+remove:	atomic {
+		running--;
 		if
-		:: flight[me].successor == 0
-#ifdef ANY_SUCCESSOR
-		:: flight[me].successor != 0 && flight[flight[me].successor].content != NONE
+#ifdef LATEST_ENDS_OVERLAP
+		:: latest == me ->
 #else
-		:: flight[me].successor != 0 && flight[flight[me].successor].content == got
+		:: running == 0 ->
 #endif
-		:: flight[me].successor != 0 && latest != 0 && current(latest) && compares(latest) &&
-			(flight[latest].expected == NONE || flight[latest].expected == got) -> flight[latest].expected = got
-		:: else ->
-#ifndef OVERTAKEN_IGNORED
-			invalidate()
-#else
-			skip
-#endif
+			latest = 0; overlap = false; found = NONE
+		:: else
 		fi;
-		flight[me].content = got; flight[me].successor = 0; flight[me].exclusive = false
+		goto done
 	};
-	atomic { latest = (latest == me -> 0 : latest); tokens = tokens & ~(1 << me); goto serve };
 
-wait:	atomic { flight[joined].content != NONE -> got = flight[joined].content };
-
-serve:	atomic {
-		assert(got >= floor); /* ORDERED: no read returns less than one that ended before it began */
-		returned = (got > returned -> got : returned);
-		floor = 0; got = 0; joined = 0
-	}
+wait:	atomic { flight[joined].result != NONE -> got = flight[joined].result; finish() };
+done:	atomic { got = 0; joined = 0 }
 }
 
 init {
