@@ -15,15 +15,19 @@ import (
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-// A reorderingConn delays the request of a lone Get of "contended" by 10 ms, and the reply to a batch by replyDelay.
+// A reorderingConn delays the request of a lone Get of "contended" by 10 ms. It can also delay the two steps of a batch.
 type reorderingConn struct {
 	net.Conn
-	replyDelay time.Duration
+	replyDelay, ttlDelay time.Duration
 }
 
 func (c reorderingConn) Write(b []byte) (int, error) {
-	if bytes.Contains(b, []byte("contended")) && !bytes.Contains(b, []byte("bystander")) {
+	switch {
+	case !bytes.Contains(b, []byte("contended")):
+	case !bytes.Contains(b, []byte("bystander")):
 		time.Sleep(10 * time.Millisecond)
+	case bytes.Contains(b, []byte("PTTL")):
+		time.Sleep(c.ttlDelay)
 	}
 	return c.Conn.Write(b)
 }
@@ -42,11 +46,12 @@ func TestOvertakingBatchDoesNotGoBack(t *testing.T) {
 	const none = "none"
 	histories := [][]string{{"old", "new"}, {"old", ""}, {"", "new"}, {"old", none}, {none, "new"}, {"", none}}
 	variants := map[string]struct {
-		replyDelay time.Duration
-		uncached   bool
+		replyDelay, ttlDelay time.Duration
+		uncached             bool
 	}{
 		"the batch ends first":          {},
 		"the batch ends last":           {replyDelay: 20 * time.Millisecond},
+		"the batch fills last":          {ttlDelay: 20 * time.Millisecond},
 		"the next read joins the batch": {replyDelay: 20 * time.Millisecond, uncached: true},
 	}
 	for name, variant := range variants {
@@ -65,7 +70,7 @@ func TestOvertakingBatchDoesNotGoBack(t *testing.T) {
 				options := OptionsFor(server)
 				options.Redis.DialCtxFn = func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) {
 					conn, err := server.Dial()
-					return reorderingConn{conn, variant.replyDelay}, err
+					return reorderingConn{conn, variant.replyDelay, variant.ttlDelay}, err
 				}
 				config := nearcache.Config[string]{Codec: nearcache.String(), NegativeTTL: time.Minute}
 				config.Entry = func(string, string) nearcache.EntryOptions {
