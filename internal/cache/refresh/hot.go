@@ -23,9 +23,17 @@ var hotSampler = ratelimit.NewSampler(1.0 / 64)
 
 // Hot rereads frequently read items after an invalidation: see Config.RefreshInvalidated. It implements
 // readthrough.Sampler. Set the exported fields before use.
+//
+// A reload with nothing to store pauses the loads of its key. Otherwise it would cause itself:
+//
+//  1. The reload takes a lease, and its loader fails or finds no row.
+//  2. The node deletes the lease, and Redis sends every node an invalidation.
+//  3. That invalidation looks like a write, so each node reloads the key.
+//
+// A paused key is still fetched from Redis. The pause ends with a cached result, a sampled hit or a message on the bus.
 type Hot struct {
 	Spawn     Spawn
-	Read      func(ctx context.Context, keys []string, origin reqctx.Origin, loads bool)
+	Read      func(context.Context, []string, reqctx.Origin, readthrough.RereadMode) (unstorable map[string]bool)
 	Readers   reqctx.Readers
 	Advisor   Advisor
 	Loads     bool // the cache has Load or LoadMany
@@ -46,8 +54,11 @@ func (h *Hot) Sample(ctx context.Context, hit readthrough.Hit) {
 }
 
 // Invalidated schedules a reread if the key is hot and the limit PerSecond allows one. It does not block.
-func (h *Hot) Invalidated(hash localcache.Key) {
+func (h *Hot) Invalidated(hash localcache.Key, cause localcache.Cause) {
 	h.schedule(hash, func(k *hotKey, now localcache.Instant) bool {
+		if cause == localcache.Broadcast { // the bus announces no leases
+			k.paused = false
+		}
 		allowed := h.breaker.allow(now, h.PerSecond)
 		k.repeatable = allowed
 		if !allowed && !k.pending {
@@ -85,7 +96,13 @@ func (h *Hot) schedule(hash localcache.Key, admit func(*hotKey, localcache.Insta
 func (h *Hot) read(ctx context.Context, batch []*hotKey) {
 	h.Keys.mu.Lock()
 	observed := batch[0].observed
+	var paused, active []*hotKey
 	for _, k := range batch {
+		if k.paused {
+			paused = append(paused, k)
+		} else {
+			active = append(active, k)
+		}
 		observed = min(observed, k.observed)
 		k.pending = false // an invalidation from now on needs another read
 		k.reading++
@@ -103,7 +120,29 @@ func (h *Hot) read(ctx context.Context, batch []*hotKey) {
 	if h.Loads {
 		h.Advisor.stoppedLoads(carried)
 	}
-	h.Read(ctx, lists.Map(batch, func(k *hotKey) string { return k.key }), origin, !lacks)
+	mode := readthrough.LoadMissing
+	if lacks {
+		mode = readthrough.AwaitLoad
+	}
+	h.reread(ctx, paused, origin, readthrough.FetchOnly)
+	h.reread(ctx, active, origin, mode)
+}
+
+// reread reads keys in one mode, and then pauses or resumes the loads of each.
+func (h *Hot) reread(ctx context.Context, keys []*hotKey, origin reqctx.Origin, mode readthrough.RereadMode) {
+	if len(keys) == 0 {
+		return
+	}
+	unstorable := h.Read(ctx, lists.Map(keys, func(k *hotKey) string { return k.key }), origin, mode)
+	h.Keys.mu.Lock()
+	defer h.Keys.mu.Unlock()
+	for _, k := range keys {
+		if !unstorable[k.key] {
+			k.paused = false
+		} else if mode == readthrough.LoadMissing {
+			k.paused = true
+		}
+	}
 }
 
 // A breaker stops rereads when one second brings more invalidations of hot keys than Hot.PerSecond. It allows them

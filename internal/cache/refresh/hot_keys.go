@@ -30,6 +30,7 @@ type hotKey struct {
 	observed   reqctx.Coverage // which context keys were checked in its readers' contexts
 	pending    bool            // a reread waits in a batch that has not started
 	repeatable bool            // Hot.Undone may still repeat the last invalidation's reread
+	paused     bool            // rereads call no loader, because the last reload had nothing to store: see Hot
 	reading    int             // rereads in progress
 }
 
@@ -60,6 +61,7 @@ func (t *HotKeys) mark(hash localcache.Key, key string, observed reqctx.Coverage
 	}
 	k.observed = max(k.observed, observed)
 	k.until = now.Add(hotFor)
+	k.paused = false
 	t.order.MoveToBack(k.place)
 	for t.order.Len() > 0 {
 		oldest := t.order.Front().Value.(*hotKey)

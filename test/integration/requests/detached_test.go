@@ -46,20 +46,6 @@ func causeBackgroundLoad(t *testing.T, server *Memory, config nearcache.Config[s
 	time.Sleep(time.Second)
 }
 
-// settledValue returns what a key holds for a millisecond, or "". RefreshInvalidated retries a discarded load at random
-// times, so a single GET may find the lease of a retry. A lease that is never released is still returned.
-func settledValue(t *testing.T, server *Memory, key string) string {
-	before, _ := Stored(t, server, key)
-	for {
-		time.Sleep(time.Millisecond)
-		after, _ := Stored(t, server, key)
-		if after == before {
-			return after
-		}
-		before = after
-	}
-}
-
 // itemKeys returns the Redis keys whose value is a row.
 func itemKeys(t *testing.T, server *Memory) (keys []string) {
 	reply := server.Do(t, "SCAN", "0", "COUNT", "1000")
@@ -328,8 +314,8 @@ func TestNestedLoadOfADetachedLoad(t *testing.T) {
 						Check(t, errorOf(outer.Get(ctx, "a")))
 					}
 					causeBackgroundLoad(t, server, config, read, func() { version.Add(1) })
-					innerRow := settledValue(t, innerServer, Prefix+"1")
-					outerRow := settledValue(t, server, Prefix+"a")
+					innerRow, _ := Stored(t, innerServer, Prefix+"1")
+					outerRow, _ := Stored(t, server, Prefix+"a")
 					isRight := innerRow == `"row 1 of `+test.want+`"` && outerRow == `"row of `+innerRow[1:]
 					if test.want == "" {
 						isOld := outerRow == "" || outerRow == `"row of row 0 of a"`
