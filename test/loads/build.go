@@ -80,6 +80,26 @@ func (w *workshop) identify(name string) (string, error) {
 	return output(exec.Command("git", "-C", w.root, "rev-parse", "--verify", "--end-of-options", name+"^{commit}"))
 }
 
+// guideAlwaysInvalidates reports whether the writes in a side's guide invalidate even if they got no connection.
+// Users copy that code, so it is part of a release.
+func (w *workshop) guideAlwaysInvalidates(name string) (bool, error) {
+	id, err := w.identify(name)
+	if err != nil {
+		return false, err
+	}
+	arguments := []string{"-C", w.root, "grep", "--quiet", "--fixed-strings", "db.Conn(ctx)"}
+	if id != workingTree && isRelease(id) {
+		arguments = append(arguments, id)
+	}
+	grep := exec.Command("git", append(arguments, "--", "docs/guide.md")...)
+	_, err = output(grep)
+	const noMatch = 1
+	if grep.ProcessState.ExitCode() == noMatch {
+		return true, nil
+	}
+	return false, err
+}
+
 // program returns the binary of a side, and builds it if necessary.
 func (w *workshop) program(id string) (string, error) {
 	if id == workingTree || !isRelease(id) {

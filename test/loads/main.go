@@ -41,10 +41,20 @@ func compare(subject string, others []string, seeds []uint64, defaults bool) err
 	}
 	defer w.close()
 
+	always, err := w.guideAlwaysInvalidates(subject)
+	if err != nil {
+		return err
+	}
+	if always {
+		fmt.Printf("As in the guide of %s, a write invalidates even if it got no connection.\n", subject)
+	}
+
 	detailed := len(seeds) == 1
 	var sides []side
 	for i, name := range append([]string{subject}, others...) {
-		s, err := w.run(name, seeds, runOptions{fresh: i == 0 || detailed, trace: detailed, defaults: defaults})
+		s, err := w.run(name, seeds, runOptions{
+			fresh: i == 0 || detailed, recovery: i == 0, trace: detailed, defaults: defaults, alwaysInvalidates: always,
+		})
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}

@@ -50,6 +50,8 @@ func (c comparison) summary() string {
 			c.describeLost(&p, "Healthy parts lost against "+other.name, lostHealthyParts(c.subject, other))
 		}
 	}
+	unrecovered, _ := c.subject.unrecovered()
+	c.describeLost(&p, "Not recovered from the event", unrecovered)
 	if seeds := c.subject.leakingSeeds(); len(seeds) > 0 {
 		p.line("\nGoroutines outlive Close in these seeds: %v", seeds)
 	}
@@ -99,6 +101,9 @@ func (c comparison) describeSeed(p *page, index int) {
 		generated = generated.WithDefaultLimits()
 		command += " DEFAULTS=1"
 	}
+	if c.subject.name != workingTree {
+		command += " SUBJECT=" + c.subject.name
+	}
 	p.line("\n%s SEED=%d", command, seed)
 	for line := range strings.SplitSeq(generated.String(), "\n") {
 		p.line("  %s", line)
@@ -107,13 +112,18 @@ func (c comparison) describeSeed(p *page, index int) {
 	for _, s := range c.sides() {
 		p.line("    %s\t%s", s.name, tallyRow(s.results[index].Tally))
 	}
+	if recovery := c.subject.results[index].Recovery; recovery != nil {
+		settled, _ := generated.SettledAt()
+		p.line("    %s from %v on\t%s", c.subject.name, short(settled), tallyRow(recovery.AfterEvent))
+		p.line("    the same without the event\t%s", tallyRow(recovery.WithoutEvent))
+	}
 }
 
-const tallyHeader = "reads\tfailed\tin the healthy part\trows\tqueries\tcancelled\trefused\tp99"
+const tallyHeader = "reads\tfailed\tin the healthy part\trows\tqueries\tcancelled\trefused\tp99\tfailed writes"
 
 func tallyRow(t service.Tally) string {
-	return fmt.Sprintf("%d\t%d (%.1f %%)\t%d of %d\t%d\t%d\t%d\t%d\t%v", t.Reads, t.Failed, t.FailedPercent(),
-		t.HealthyFailed, t.HealthyReads, t.Rows, t.Queries, t.Cancelled, t.Refused, short(t.P99))
+	return fmt.Sprintf("%d\t%d (%.1f %%)\t%d of %d\t%d\t%d\t%d\t%d\t%v\t%d of %d", t.Reads, t.Failed, t.FailedPercent(),
+		t.HealthyFailed, t.HealthyReads, t.Rows, t.Queries, t.Cancelled, t.Refused, short(t.P99), t.FailedWrites, t.Writes)
 }
 
 func short(d time.Duration) time.Duration { return d.Round(time.Millisecond) }

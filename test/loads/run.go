@@ -25,6 +25,9 @@ type runOptions struct {
 	fresh    bool // neither use nor keep results of other runs
 	trace    bool
 	defaults bool // see service.Service.WithDefaultLimits
+	recovery bool // see service.Recovery; needs fresh
+
+	alwaysInvalidates bool // see service.Service
 }
 
 // seedsPerProcess bounds the work that an interrupted run loses, and lets one timeout fit every number of seeds.
@@ -41,6 +44,9 @@ func (w *workshop) run(name string, seeds []uint64, options runOptions) (side, e
 	if options.defaults {
 		folder += "-defaults"
 	}
+	if options.alwaysInvalidates {
+		folder += "-always"
+	}
 	if options.fresh || id == workingTree {
 		folder, err = os.MkdirTemp(w.scratch, "results")
 	} else {
@@ -50,7 +56,12 @@ func (w *workshop) run(name string, seeds []uint64, options runOptions) (side, e
 		return s, err
 	}
 
-	flags := []string{"-results", folder, "-side", id, "-defaults=" + strconv.FormatBool(options.defaults)}
+	flags := []string{
+		"-results", folder, "-side", id,
+		"-defaults=" + strconv.FormatBool(options.defaults),
+		"-recovery=" + strconv.FormatBool(options.recovery),
+		"-always-invalidates=" + strconv.FormatBool(options.alwaysInvalidates),
+	}
 	if options.trace {
 		s.trace = filepath.Join(w.root, "bin", "loads", fmt.Sprintf("%.11s.trace", id))
 		flags = append(flags, "-trace", s.trace)

@@ -18,6 +18,7 @@ const (
 const (
 	maxLostPercent        = 3
 	maxHealthyLostPercent = 3
+	maxUnrecoveredPercent = 1
 	maxMeanPoints         = 0.5
 )
 
@@ -59,6 +60,33 @@ func lostHealthyParts(subject, other side) []int {
 		}
 	}
 	return lost
+}
+
+// chanceCount is how many further failures or queries two short periods may differ by, whatever their share.
+const chanceCount = 10
+
+// recovers reports whether failures and queries are back at the level of the run without the event.
+func recovers(r service.Recovery) bool {
+	after, calm := r.AfterEvent, r.WithoutEvent
+	failsMore := func(further, calls int) bool { return further > chanceCount && 100*further >= losingPoints*calls }
+	readsFail := failsMore(after.Failed-calm.Failed, after.Reads)
+	writesFail := failsMore(after.FailedWrites-calm.FailedWrites, after.Writes)
+	asksMore := after.Queries-calm.Queries > chanceCount && float64(after.Queries) >= losingRows*float64(calm.Queries)
+	return !readsFail && !writesFail && !asksMore
+}
+
+// unrecovered returns the indexes of the results that do not recover, and how many results were judged.
+func (s side) unrecovered() (indexes []int, judged int) {
+	for i, r := range s.results {
+		if r.Recovery == nil {
+			continue
+		}
+		judged++
+		if !recovers(*r.Recovery) {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes, judged
 }
 
 // meanFailedPercent gives each seed the same weight.
@@ -124,7 +152,11 @@ func (c comparison) figures() []figure {
 	best := slices.MinFunc(releases, func(a, b side) int {
 		return cmp.Compare(a.meanFailedPercent(), b.meanFailedPercent())
 	})
+	unrecovered, judged := c.subject.unrecovered()
 	return append(figures, figure{
+		name: fmt.Sprintf("seeds that do not recover (%d of %d, %d judged)", len(unrecovered), seeds, judged), unit: "%",
+		value: float64(100*len(unrecovered)) / float64(seeds), limit: maxUnrecoveredPercent,
+	}, figure{
 		name: "mean share of failed reads above " + best.name, unit: "points",
 		value: c.subject.meanFailedPercent() - best.meanFailedPercent(), limit: maxMeanPoints,
 	}, figure{

@@ -52,6 +52,37 @@ func failsHealthyReads(name string, failed ...int) side {
 	return s
 }
 
+func TestRecovers(t *testing.T) {
+	type period = service.Tally
+	for _, test := range []struct {
+		name        string
+		after, calm period
+		want        bool
+	}{
+		{"just under 3 points", tally(79, 0), tally(50, 0), true},
+		{"3 points", tally(80, 0), tally(50, 0), false},
+		{"a few failures of few reads", period{Reads: 50, Failed: 10}, period{Reads: 50}, true},
+		{"only writes fail", period{Writes: 100, FailedWrites: 11}, period{Writes: 100}, false},
+		{"just under half as many queries again", period{Queries: 149}, period{Queries: 100}, true},
+		{"half as many queries again", period{Queries: 150}, period{Queries: 100}, false},
+		{"a few queries against none", period{Queries: 10}, period{}, true},
+		{"more queries against none", period{Queries: 11}, period{}, false},
+	} {
+		if got := recovers(service.Recovery{AfterEvent: test.after, WithoutEvent: test.calm}); got != test.want {
+			t.Errorf("%s: got %v, want %v", test.name, got, test.want)
+		}
+	}
+}
+
+// staysOverloaded returns a side of 100 seeds, of which that many do not recover.
+func staysOverloaded(seeds int) side {
+	s := sideWith("overloaded")
+	for i := range seeds {
+		s.results[i].Recovery = &service.Recovery{AfterEvent: tally(500, 100), WithoutEvent: tally(0, 100)}
+	}
+	return s
+}
+
 func TestFigures(t *testing.T) {
 	plain := failsHealthyReads(perRequest, 1, 1, 1, 1)
 	leaking := sideWith("leaking")
@@ -69,6 +100,8 @@ func TestFigures(t *testing.T) {
 		{"cache-aside is only reported", []side{bad, bad, sideWith(cacheAside)}, ""},
 		{"3 % of the healthy parts", []side{failsHealthyReads("tree", 4, 4, 4, 3), good, plain}, ""},
 		{"4 % of the healthy parts", []side{failsHealthyReads("tree", 4, 4, 4, 4), good, plain}, "healthy parts lost"},
+		{"1 % does not recover", []side{staysOverloaded(1), good}, ""},
+		{"2 % do not recover", []side{staysOverloaded(2), staysOverloaded(2)}, "seeds that do not recover"},
 		{"the subject leaks", []side{leaking, good}, "goroutines after Close"},
 		{"a release leaks", []side{good, leaking}, ""},
 	} {

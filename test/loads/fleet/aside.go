@@ -3,6 +3,7 @@ package fleet
 import (
 	"context"
 	"maps"
+	"strconv"
 	"sync"
 	"time"
 
@@ -157,8 +158,13 @@ func (a *aside) SetMany(ctx context.Context, items map[string]string) error {
 	return nil
 }
 
-func (a *aside) Delete(ctx context.Context, key string) error {
-	return a.redis.Do(ctx, a.redis.B().Del().Key(prefix+key).Build()).Error()
+func (a *aside) Delete(ctx context.Context, name string) error {
+	key, _ := strconv.Atoi(name)
+	var pages []string
+	for _, page := range names(a.service.List(key)) {
+		pages = append(pages, prefix+page)
+	}
+	return a.redis.Do(ctx, a.redis.B().Del().Key(pages...).Build()).Error()
 }
 
 func (a *aside) Close() {

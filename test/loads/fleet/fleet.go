@@ -26,7 +26,7 @@ type Cache interface {
 	Get(ctx context.Context, key string) (string, error)
 	GetMany(ctx context.Context, keys []string) (map[string]string, error)
 	SetMany(ctx context.Context, items map[string]string) error
-	Delete(ctx context.Context, key string) error
+	Delete(ctx context.Context, key string) error // with lists, all pages of the key's list
 	Close()
 }
 
@@ -144,6 +144,10 @@ func (f *fleet) disturb() {
 	case service.KilledNode:
 		f.nodes[0].network.disconnect() // first, so that the node releases no lease
 		f.nodes[0].die()
+	case service.DeletedRows, service.BrokenRows:
+		for key := range e.Rows {
+			f.serve(service.Request{At: f.log.now(), Kind: service.Delete, Keys: []int{key}})
+		}
 	}
 }
 
@@ -189,6 +193,8 @@ func (f *fleet) call(ctx context.Context, cache Cache, r service.Request) error 
 		return cache.SetMany(ctx, items(keys))
 	case service.Delete:
 		return cache.Delete(ctx, keys[0])
+	case service.Update:
+		return f.update(ctx, cache, r)
 	case service.Get:
 		got = make(map[string]string)
 		got[keys[0]], err = cache.Get(ctx, keys[0])
@@ -207,6 +213,15 @@ func (f *fleet) call(ctx context.Context, cache Cache, r service.Request) error 
 		}
 	}
 	return nil
+}
+
+// update writes to the source, and then invalidates with the same context.
+func (f *fleet) update(ctx context.Context, cache Cache, r service.Request) error {
+	connected, err := f.source.update(ctx, r.Node, r.Keys)
+	if !connected && !f.service.AlwaysInvalidates {
+		return err
+	}
+	return errors.Join(err, cache.Delete(ctx, strconv.Itoa(r.Keys[0])))
 }
 
 func names(keys []int) []string {

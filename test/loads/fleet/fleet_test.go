@@ -57,6 +57,8 @@ func TestSourceAndEvents(t *testing.T) {
 		}, 1, 3, 100 * ms},
 		{"slow source", event(service.Event{Kind: service.SlowSource, Lasts: 15 * ms, Factor: 2}), 0, 3, 200 * ms},
 		{"pause", event(service.Event{Kind: service.RedisPause, Lasts: 50 * ms}), 0, 3, 140 * ms},
+		{"locked source", event(service.Event{Kind: service.LockedSource, Lasts: 50 * ms}), 0, 3, 140 * ms},
+		{"broken rows", event(service.Event{Kind: service.BrokenRows, Rows: 2}), 2, 3, 100 * ms},
 		{"killed node", event(service.Event{Kind: service.KilledNode, At: 115 * ms}), 2, 3, 100 * ms},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -130,6 +132,35 @@ func TestAdvisedLimitsReachOnlyTheLibrary(t *testing.T) {
 		got := run(t, s, test.side).Tally(0, time.Second)
 		if got.Queries-got.Cancelled != test.finished {
 			t.Errorf("%s: got %+v, want %d finished queries", test.name, got, test.finished)
+		}
+	}
+}
+
+// Keys 0 and 1 are updated, and all three are read later. A lock leaves the second update without a connection.
+func TestUpdates(t *testing.T) {
+	lock := service.Event{Kind: service.LockedSource, Lasts: time.Second}
+	for _, test := range []struct {
+		name         string
+		change       func(*service.Service)
+		failed, rows int
+	}{
+		{"healthy", func(*service.Service) {}, 0, 2},
+		{"one list", func(s *service.Service) { s.ListPages = 3 }, 0, 3},
+		{"two lists", func(s *service.Service) { s.ListPages = 2 }, 0, 2},
+		{"locked", func(s *service.Service) { s.Event = lock }, 2, 1},
+		{"always invalidating", func(s *service.Service) { s.Event, s.AlwaysInvalidates = lock, true }, 2, 2},
+	} {
+		s := threeReads()
+		s.StoredPercent, s.Source.Limit, s.Source.Capacity = 100, service.Pool, 1
+		s.Requests = []service.Request{
+			{At: ms, Kind: service.Update, Keys: []int{0}, Deadline: 500 * ms},
+			{At: 2 * ms, Kind: service.Update, Keys: []int{1}, Deadline: 100 * ms},
+			{At: 3 * time.Second, Kind: service.GetMany, Keys: []int{0, 1, 2}},
+		}
+		test.change(&s)
+		got := run(t, s, fleet.Library(nearcache.Options{})).Tally(0, fleet.Forever)
+		if got.FailedWrites != test.failed || got.Rows != test.rows {
+			t.Errorf("%s: got %+v, want %d failed writes and %d rows", test.name, got, test.failed, test.rows)
 		}
 	}
 }

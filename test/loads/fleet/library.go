@@ -30,6 +30,7 @@ func Library(options nearcache.Options) Side {
 		config := nearcache.Config[string]{
 			Name: "items", Prefix: prefix, Codec: nearcache.String(), TTL: s.TTL, LoadTimeout: s.LoadTimeout,
 			RefreshAhead: s.RefreshAhead, StaleWhileRevalidate: s.StaleWhileRevalidate, NegativeTTL: s.NegativeTTL,
+			RefreshInvalidated: s.RefreshInvalidated,
 			MaxConcurrentLoads: cmp.Or(s.Advised.MaxConcurrentLoads, s.MaxConcurrentLoads),
 			Load: func(ctx context.Context, key string) (string, error) {
 				values, err := load(ctx, []string{key})
@@ -43,6 +44,9 @@ func Library(options nearcache.Options) Side {
 		// This file must also compile in the releases that lack the field.
 		if field := reflect.ValueOf(&config).Elem().FieldByName("MaxOrphanedLoads"); field.IsValid() {
 			field.SetInt(int64(s.Advised.MaxOrphanedLoads))
+		}
+		if s.ListPages > 0 {
+			return newLists(s, client, config)
 		}
 		l := library{service: s, client: client}
 		l.first, err = nearcache.New(client, config)
@@ -95,8 +99,10 @@ func (l library) Delete(ctx context.Context, key string) error {
 	return l.cacheOf(key).Delete(ctx, key)
 }
 
-func (l library) Close() {
+func (l library) Close() { closeClient(l.client) }
+
+func closeClient(client *nearcache.Client) {
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
-	_ = l.client.Close(ctx) // the error reports the loads that were still running
+	_ = client.Close(ctx) // the error reports the loads that were still running
 }

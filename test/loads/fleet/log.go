@@ -48,12 +48,19 @@ func (l *Log) addQuery(node int, keys []int, began time.Duration, err error) {
 	l.queries = append(l.queries, entry{query, l.now() - began, err})
 }
 
-// Tally sums up the reads and queries that began in a period.
+// Tally sums up the calls and queries that began in a period.
 func (l *Log) Tally(from, until time.Duration) service.Tally {
 	var t service.Tally
 	var latencies []time.Duration
 	for _, call := range l.calls {
-		if !call.IsRead() || call.At < from || call.At >= until {
+		if call.At < from || call.At >= until {
+			continue
+		}
+		if !call.IsRead() {
+			t.Writes++
+			if call.err != nil {
+				t.FailedWrites++
+			}
 			continue
 		}
 		t.Reads++

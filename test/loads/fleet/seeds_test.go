@@ -16,9 +16,11 @@ import (
 )
 
 var (
-	seeds    = flag.String("seeds", "1,2,3", "the seeds to run, with commas")
+	seeds    = flag.String("seeds", "1,3,4", "the seeds to run, with commas")
 	sideName = flag.String("side", "", "cache-aside or per-request; any other name runs the library")
 	defaults = flag.Bool("defaults", false, "leave the limits of loads at their defaults")
+	always   = flag.Bool("always-invalidates", false, "invalidate even after a write that got no connection")
+	recovery = flag.Bool("recovery", false, "also run each seed without its event")
 	results  = flag.String("results", "", "the folder that gets a file SEED.json for each seed")
 	trace    = flag.String("trace", "", "the file that gets the calls and queries of the last seed")
 )
@@ -40,6 +42,7 @@ func TestSeeds(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			s := service.Generate(seed)
+			s.AlwaysInvalidates = *always
 			if *defaults {
 				s = s.WithDefaultLimits()
 			}
@@ -50,7 +53,14 @@ func TestSeeds(t *testing.T) {
 			if *results == "" {
 				return
 			}
-			encoded, err := json.Marshal(log.Result(seed, s.Traffic.Length))
+			result := log.Result(seed, s.Traffic.Length)
+			if settled, settles := s.SettledAt(); settles && *recovery {
+				result.Recovery = &service.Recovery{
+					AfterEvent:   log.Tally(settled, fleet.Forever),
+					WithoutEvent: run(t, s.WithoutEvent(), side).Tally(settled, fleet.Forever),
+				}
+			}
+			encoded, err := json.Marshal(result)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -62,13 +62,34 @@ func (s *source) load(ctx context.Context, node int, names []string) (map[string
 	return s.rows(keys), nil
 }
 
+// update writes rows, and reports whether it got a connection.
+func (s *source) update(ctx context.Context, node int, keys []int) (connected bool, err error) {
+	release, err := s.limits[node].admit(ctx, keys)
+	if err != nil {
+		return false, err
+	}
+	defer release()
+	if err := s.hangDuring(ctx, service.LockedSource); err != nil {
+		return true, err
+	}
+	return true, sleep(ctx, s.service.Source.Update)
+}
+
 // rows returns the items that exist.
 func (s *source) rows(keys []int) map[string]string {
-	existing := slices.DeleteFunc(slices.Clone(keys), s.service.Source.IsAbsent)
+	existing := slices.DeleteFunc(slices.Clone(keys), func(key int) bool {
+		return s.service.Source.IsAbsent(key) || s.service.Event.Affects(service.DeletedRows, key, s.log.now())
+	})
 	return items(names(existing))
 }
 
 func (s *source) query(ctx context.Context, keys []int) error {
+	if s.service.Event.Affects(service.BrokenRows, slices.Min(keys), s.log.now()) {
+		return errRefused
+	}
+	if err := s.hangDuring(ctx, service.LockedSource); err != nil {
+		return err
+	}
 	if slices.ContainsFunc(keys, s.service.IsSickKey) {
 		if err := s.hangDuring(ctx, s.service.Event.Kind); err != nil {
 			return err

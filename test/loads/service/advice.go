@@ -20,12 +20,15 @@ const (
 	unlimitedOrphans = 1_000_000
 )
 
-// advice returns the limits that docs/loaders.md advises. It ignores the event, which the service's owner cannot foresee.
+// advice returns the limits that the manual advises. It ignores the event, which the service's owner cannot foresee.
 func (s Service) advice() LoadLimits {
 	var limits LoadLimits
 	refreshes := s.RefreshAhead > 0 || s.StaleWhileRevalidate > 0
 	if refreshes && s.Source.Limit == NodePool {
 		limits.MaxConcurrentLoads = s.Source.Capacity * 3 / 4
+	}
+	if s.ListPages > 0 {
+		limits.MaxConcurrentLoads = s.Source.Capacity - 1
 	}
 	loadsInBackground := refreshes && s.StoredPercent == 100
 	if !loadsInBackground && slices.ContainsFunc(s.Requests, s.outlastsDeadline) {

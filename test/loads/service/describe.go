@@ -29,6 +29,12 @@ func (s Service) cache() string {
 	if s.SickKeys > 0 {
 		p.add("%d of the keys can hang, and get further reads", s.SickKeys)
 	}
+	if s.ListPages > 0 {
+		p.add("tagged lists of %d pages", s.ListPages)
+	}
+	if s.RefreshInvalidated > 0 {
+		p.add("RefreshInvalidated %d", s.RefreshInvalidated)
+	}
 	if s.RefreshAhead > 0 {
 		p.add("RefreshAhead %v", s.RefreshAhead)
 	}
@@ -137,6 +143,12 @@ func (e Event) String() string {
 		return fmt.Sprintf("at %v one tenant hangs for %v", e.At, e.Lasts)
 	case SickNode:
 		return fmt.Sprintf("at %v node 0 gets no connection for %v", e.At, e.Lasts)
+	case LockedSource:
+		return fmt.Sprintf("at %v the source is locked for %v", e.At, e.Lasts)
+	case DeletedRows:
+		return fmt.Sprintf("at %v, %d hot row(s) are deleted", e.At, e.Rows)
+	case BrokenRows:
+		return fmt.Sprintf("at %v, %d hot row(s) are invalidated, and then fail to load", e.At, e.Rows)
 	case RedisOutage:
 		return fmt.Sprintf("at %v Redis is down for %v", e.At, e.Lasts)
 	case LateTracking:

@@ -24,6 +24,12 @@ func Generate(seed uint64) Service {
 		s = d.slowRefreshes()
 	case 16:
 		s = d.newNode()
+	case 2:
+		s = d.busyPool()
+	case 9:
+		s = d.taggedLists()
+	case 12:
+		s = d.hotItems()
 	default:
 		s = d.ordinary()
 	}

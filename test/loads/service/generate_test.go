@@ -44,6 +44,10 @@ func TestServicesAreValid(t *testing.T) {
 // Each situation has been harmed by a rule that helped another one.
 func TestSeedsCoverKnownSituations(t *testing.T) {
 	outlastsHalf := func(d time.Duration, s Service) bool { return s.Traffic.Deadline/2 < d && d < s.Traffic.Deadline }
+	settles := func(s Service) bool {
+		_, ok := s.SettledAt()
+		return ok
+	}
 	situations := map[string]func(Service) bool{
 		"a long batch beside fast single reads": func(s Service) bool {
 			deadline := s.Traffic.Deadline
@@ -84,6 +88,12 @@ func TestSeedsCoverKnownSituations(t *testing.T) {
 			first := slices.IndexFunc(s.Requests, func(r Request) bool { return r.Node == s.Nodes-1 })
 			return s.NewNodeAt > 0 && s.Event.Covers(LockedTable, s.Requests[first].At)
 		},
+		"writes that time out in the pool": func(s Service) bool {
+			return settles(s) && s.Traffic.WriteKind == Update && s.Event.Kind == LockedSource
+		},
+		"tagged lists without Redis": func(s Service) bool { return settles(s) && s.ListPages > 0 && s.Event.Kind == RedisOutage },
+		"reloads of a deleted row":   func(s Service) bool { return settles(s) && s.Event.Kind == DeletedRows },
+		"reloads that fail":          func(s Service) bool { return settles(s) && s.Event.Kind == BrokenRows },
 		"a killed node with slow loads": func(s Service) bool {
 			return s.Event.Kind == KilledNode && s.Source.Load > time.Second
 		},

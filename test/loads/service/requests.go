@@ -6,10 +6,7 @@ import (
 	"time"
 )
 
-const (
-	burstLength   = 100 * ms
-	writeDeadline = 5 * time.Second
-)
+const burstLength = 100 * ms
 
 // requests draws the schedule from the service's traffic.
 func (d dice) requests(s Service) []Request {
@@ -33,7 +30,7 @@ func (d dice) requests(s Service) []Request {
 		add(time.Duration(job)*period+d.instant(period/4), GetMany, d.neighbours(s, t.JobSize), t.JobDeadline)
 	}
 	for range t.Writes {
-		add(d.instant(t.Length), t.WriteKind, []int{d.IntN(s.Keys)}, writeDeadline)
+		add(d.instant(t.Length), t.WriteKind, []int{d.IntN(s.Keys)}, t.writeDeadline())
 	}
 	slices.SortStableFunc(all, func(a, b Request) int { return cmp.Compare(a.At, b.At) })
 	return all
@@ -55,6 +52,13 @@ func (d dice) readDeadline(t Traffic) time.Duration {
 		return t.PatientDeadline
 	}
 	return t.Deadline
+}
+
+func (t Traffic) writeDeadline() time.Duration {
+	if t.WriteKind == Update {
+		return t.Deadline
+	}
+	return 5 * time.Second
 }
 
 func (d dice) arrival(t Traffic) time.Duration {

@@ -9,13 +9,18 @@ type Result struct {
 	Timeline []Tally        // by the start of each read and query, in equal parts of Traffic.Length
 	Failures map[string]int // failed reads by cause
 	Leaks    []string       // the stack of each goroutine of the library that outlived Close
+	Recovery *Recovery      // nil unless it was asked for, and the service settles
 }
 
-// A Tally sums up reads and queries. A batch is one read, and fails if one of its keys fails.
+// A Recovery compares two runs of a seed, from Service.SettledAt on.
+type Recovery struct{ AfterEvent, WithoutEvent Tally }
+
+// A Tally sums up reads, writes and queries. A batch is one read, and fails if one of its keys fails.
 type Tally struct {
 	Reads, Failed               int
 	HealthyReads, HealthyFailed int           // those of the reads for which Service.IsHealthy holds
 	P99                         time.Duration // of all reads, including the failed ones
+	Writes, FailedWrites        int
 
 	Rows               int // the keys of all queries that reached the source, whatever became of them
 	Queries            int

@@ -17,6 +17,7 @@ type Service struct {
 
 	Keys          int
 	SickKeys      int // the last keys, which a LockedTable or a HungTenant has
+	ListPages     int // if set, the cache is tagged, and this many consecutive keys share a tag
 	StoredPercent int // of the keys are in Redis at the start
 
 	TTL                  time.Duration
@@ -24,6 +25,7 @@ type Service struct {
 	StaleWhileRevalidate time.Duration
 	LoadTimeout          time.Duration
 	RefreshAhead         float64
+	RefreshInvalidated   int
 	MaxConcurrentLoads   int // on every side, including cache-aside
 
 	// Advised applies only to the library, and overrides MaxConcurrentLoads.
@@ -31,6 +33,9 @@ type Service struct {
 
 	// Transactions puts each read into a transaction, which the loader uses.
 	Transactions bool
+
+	// AlwaysInvalidates makes an Update invalidate even if it got no connection.
+	AlwaysInvalidates bool
 
 	Source   Source
 	Traffic  Traffic
@@ -45,6 +50,7 @@ type Source struct {
 	FastPercent int           // of the keys are fast
 	Spread      float64       // the share by which a key's duration may differ from the above
 	PerRow      time.Duration // is added for each further key of a batch
+	Update      time.Duration // of one write
 
 	HeavyKeys     int           // if set, only the first keys are slow
 	AbsentPercent int           // of the keys do not exist, and are fast
@@ -89,7 +95,7 @@ type Traffic struct {
 	JobDeadline time.Duration // 0 is none
 
 	Writes    int
-	WriteKind Kind // Set or Delete
+	WriteKind Kind // Set, Delete or Update
 }
 
 // A Request is one call of a node's cache. It starts on time, whether or not earlier requests have returned.
@@ -101,7 +107,7 @@ type Request struct {
 	Deadline time.Duration // 0 is none
 }
 
-// A Kind names a method of the cache.
+// A Kind says what a request does.
 type Kind string
 
 // These are the kinds of requests.
@@ -110,6 +116,7 @@ const (
 	GetMany Kind = "GetMany"
 	Set     Kind = "Set"
 	Delete  Kind = "Delete"
+	Update  Kind = "Update" // a write to the source with the deadline of a read, and then Delete
 )
 
 // IsRead reports whether the request may load.
@@ -121,12 +128,13 @@ type Event struct {
 	At, Lasts time.Duration
 	Factor    int           // of SlowSource
 	Delay     time.Duration // of LateTracking
+	Rows      int           // of DeletedRows and BrokenRows: the first keys
 }
 
 // An EventKind says what an event does.
 type EventKind int
 
-// These are the kinds of events. Only fixed scenarios use RedisOutage and LateTracking.
+// These are the kinds of events. Only fixed scenarios use LateTracking.
 const (
 	NoEvent      EventKind = iota
 	SlowSource             // queries that begin during the event take Factor times as long
@@ -137,11 +145,19 @@ const (
 	LockedTable            // the queries for the SickKeys hang, and those keys have their own cache
 	HungTenant             // the queries for the SickKeys hang
 	SickNode               // node 0 gets no connection to the source
+	LockedSource           // all queries and writes hang, and keep their connections
+	DeletedRows            // some rows are deleted for good, and invalidated once
+	BrokenRows             // some rows are invalidated once, and their queries fail from then on
 )
 
 // Covers reports whether the event is of this kind and in force at that time.
 func (e Event) Covers(kind EventKind, at time.Duration) bool {
 	return e.Kind == kind && e.At <= at && at < e.At+e.Lasts
+}
+
+// Affects reports whether the event is of this kind, and has changed the key's row by that time.
+func (e Event) Affects(kind EventKind, key int, at time.Duration) bool {
+	return e.Kind == kind && e.At <= at && key < e.Rows
 }
 
 // IsStored reports whether Redis has the key at the start.
