@@ -30,6 +30,9 @@ func (p *passThrough) wrapDedicated(redis rueidis.DedicatedClient) *dedicatedCli
 }
 
 func (d *dedicatedClient) Do(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
+	if command.NoReply() && d.transaction.IsOpen() {
+		return rueidis.NewErrorResult(errQueuedSubscription)
+	}
 	return d.retries.Do(ctx, command, d.doOnce)
 }
 
@@ -43,6 +46,9 @@ func (d *dedicatedClient) doOnce(ctx context.Context, command rueidis.Completed)
 }
 
 func (d *dedicatedClient) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
+	if queuesSubscription(d.transaction.IsOpen(), commands...) {
+		return conn.FailAll(errQueuedSubscription, len(commands))
+	}
 	return d.retries.DoMulti(ctx, commands, d.doMultiOnce)
 }
 
@@ -58,6 +64,9 @@ func (d *dedicatedClient) doMultiOnce(ctx context.Context, commands ...rueidis.C
 func (d *dedicatedClient) Receive(
 	ctx context.Context, subscribe rueidis.Completed, fn func(rueidis.PubSubMessage),
 ) error {
+	if d.transaction.IsOpen() {
+		return errQueuedSubscription
+	}
 	return d.parent.receive(ctx, fn, func(ctx context.Context, put messageHandler) error {
 		return d.retries.Receive(ctx, d.DedicatedClient, subscribe, put)
 	})

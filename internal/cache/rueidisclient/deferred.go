@@ -2,8 +2,6 @@ package rueidisclient
 
 import (
 	"context"
-	"crypto/tls"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,6 +9,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
 )
 
 // A Deferred is a client of one server that opens at its first use. With ForceSingleClient, rueidis.NewClient returns
@@ -33,16 +32,7 @@ type openAttempt struct {
 
 // Defer returns a client that calls open when it is used, until open succeeds.
 func Defer(open func() (rueidis.Client, error)) *Deferred {
-	return &Deferred{open: open, builder: failing(rueidis.ErrClosing).B()}
-}
-
-// failing returns a client whose calls fail with err. It never connects, and needs no Close.
-func failing(err error) rueidis.Client {
-	client, _ := rueidis.NewClient(rueidis.ClientOption{
-		InitAddress: []string{"unconnected"}, ForceSingleClient: true, DisableRetry: true, DisableCache: true,
-		DialCtxFn: func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) { return nil, err },
-	})
-	return client
+	return &Deferred{open: open, builder: conn.Failing(rueidis.ErrClosing).B()}
 }
 
 // Open returns the opened client, or a client whose calls fail with the reason why there is none.
@@ -52,10 +42,10 @@ func (d *Deferred) Open(ctx context.Context) rueidis.Client {
 	}
 	attempt := d.joinAttempt()
 	if attempt == nil {
-		return failing(rueidis.ErrClosing)
+		return conn.Failing(rueidis.ErrClosing)
 	}
 	if err := background.Wait(ctx, attempt.done); err != nil {
-		return failing(ctx.Err())
+		return conn.Failing(ctx.Err())
 	}
 	return attempt.client
 }
@@ -79,7 +69,7 @@ func (d *Deferred) run(attempt *openAttempt) {
 		d.opened.Store(&client)
 		return
 	}
-	attempt.client = failing(err)
+	attempt.client = conn.Failing(err)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.attempt = nil

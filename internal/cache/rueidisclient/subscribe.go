@@ -2,12 +2,37 @@ package rueidisclient
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"sync/atomic"
 
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 )
+
+var errQueuedSubscription = errors.New("nearcache: a transaction cannot subscribe or unsubscribe: do that after EXEC")
+
+// queuesSubscription reports whether a command subscribes or unsubscribes inside a transaction. rueidis would panic on
+// the goroutine that reads the reply. open means that the connection is already in a transaction.
+func queuesSubscription(open bool, commands ...rueidis.Completed) bool {
+	if !slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return command.NoReply() }) {
+		return false
+	}
+	for _, command := range commands {
+		if open && command.NoReply() {
+			return true
+		}
+		switch cmdinfo.Named(command.Commands()[0]).Name {
+		case "MULTI":
+			open = true
+		case "EXEC", "DISCARD", "RESET":
+			open = false
+		}
+	}
+	return false
+}
 
 // A messageHandler is the program's function for Pub/Sub messages.
 type messageHandler = func(rueidis.PubSubMessage)

@@ -2,8 +2,10 @@ package conn
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
+	"net"
 	"slices"
 	"time"
 
@@ -50,6 +52,15 @@ func FailAll(err error, n int) []rueidis.RedisResult {
 	return slices.Repeat([]rueidis.RedisResult{rueidis.NewErrorResult(err)}, n)
 }
 
+// Failing returns a client whose calls fail with err. It never connects, and needs no Close.
+func Failing(err error) rueidis.Client {
+	client, _ := rueidis.NewClient(rueidis.ClientOption{
+		InitAddress: []string{"unconnected"}, ForceSingleClient: true, DisableRetry: true, DisableCache: true,
+		DialCtxFn: func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) { return nil, err },
+	})
+	return client
+}
+
 // send sends commands once, on the current connSet. demoted is true if the server refused one of them with READONLY.
 func (c *Client) send(ctx context.Context, commands []rueidis.Completed) (replies []rueidis.RedisResult, demoted bool) {
 	acquire := c.pinned.acquire
@@ -57,6 +68,7 @@ func (c *Client) send(ctx context.Context, commands []rueidis.Completed) (replie
 		acquire = c.pinned.acquireSubscriptions
 	}
 	conns := acquire()
+	defer conns.release() // rueidis may panic
 	switch err := conns.checkSlots(commands...); {
 	case err != nil:
 		replies = FailAll(err, len(commands))
@@ -65,7 +77,6 @@ func (c *Client) send(ctx context.Context, commands []rueidis.Completed) (replie
 	default:
 		replies = sendOn(ctx, conns.redis, commands...)
 	}
-	conns.release()
 	if replies[0].NonRedisError() != nil && c.pinned.closed.Load() {
 		// After a failed dial, a closed rueidis client returns the dial's error instead of ErrClosing.
 		return FailAll(rueidis.ErrClosing, len(commands)), false

@@ -1,7 +1,12 @@
 package conn
 
 import (
+	"context"
+	"sync"
+
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 )
 
 // Flags are the properties of a rueidis command beside its arguments and its slot.
@@ -62,3 +67,51 @@ func Rebuild(b rueidis.Builder, parts []string, flags Flags) (command rueidis.Co
 	}
 	return command
 }
+
+// InSlot returns the command with another slot, which may be the result of any command's Slot method.
+func InSlot(command rueidis.Completed, slot uint16) rueidis.Completed {
+	if command.Slot() == slot {
+		return command
+	}
+	key := keyslot.ShortKey(slot % keyslot.Count) // the higher bits are flags
+	return command.SetSlot(string(key[:]))
+}
+
+// clone returns a command with the same arguments, flags and slot. Only the bytes of the arguments are shared.
+func clone(b rueidis.Builder, command rueidis.Completed) rueidis.Completed {
+	if command.NoReply() {
+		return InSlot(cloneSubscription(b, command), command.Slot())
+	}
+	return InSlot(Rebuild(b, command.Commands(), FlagsOf(command)), command.Slot())
+}
+
+func cloneSubscription(b rueidis.Builder, command rueidis.Completed) rueidis.Completed {
+	parts := command.Commands()
+	switch channels := parts[1:]; parts[0] {
+	case "SUBSCRIBE":
+		return b.Subscribe().Channel(channels...).Build()
+	case "PSUBSCRIBE":
+		return b.Psubscribe().Pattern(channels...).Build()
+	case "SSUBSCRIBE":
+		return b.Ssubscribe().Channel(channels...).Build()
+	case "UNSUBSCRIBE":
+		return b.Unsubscribe().Channel(channels...).Build()
+	case "PUNSUBSCRIBE":
+		return b.Punsubscribe().Pattern(channels...).Build()
+	case "SUNSUBSCRIBE":
+		return b.Sunsubscribe().Channel(channels...).Build()
+	}
+	return command
+}
+
+// recycle returns commands that are not pinned to rueidis's pool, which saves two or more allocations for each.
+// rueidis has no function for that, but its DoMultiStream recycles the commands even if the client is closed.
+func recycle(commands []rueidis.Completed) {
+	closedClient().DoMultiStream(context.Background(), commands...)
+}
+
+var closedClient = sync.OnceValue(func() rueidis.Client {
+	client := Failing(rueidis.ErrClosing)
+	client.Close()
+	return client
+})

@@ -20,6 +20,14 @@ func KeyInSlot(key string, slot int) string {
 	return key + string(endings()[slot^Of(key, "\x00\x00\x00\x00")][:])
 }
 
+// ShortKey returns a binary key in the given slot, for routing only. Unlike KeyInSlot, it needs no table.
+func ShortKey(slot uint16) [2]byte {
+	for range 16 { // undo the steps of CRC16, one for each bit
+		slot = slot>>1 ^ (slot&1)*(0x11021>>1)
+	}
+	return [2]byte{byte(slot >> 8), byte(slot)}
+}
+
 // OwnedKey returns the key if its slot is owned, and otherwise KeyInSlot for an owned slot. It returns "" if no slot
 // is owned, or if a hash tag ties the key to another slot.
 func OwnedKey(key string, owned func(slot int) bool) string {

@@ -62,6 +62,9 @@ func (p Policy) DoMulti(ctx context.Context, commands []rueidis.Completed, attem
 	if !p.Disabled && slices.ContainsFunc(commands, func(c rueidis.Completed) bool { return c.IsRetryable() }) {
 		saved = saveAll(commands)
 	}
+	if ctx.Done() != nil {
+		commands = slices.Clone(commands) // after a timeout, the slice stays in the queue of rueidis's connection
+	}
 	first := attempt(ctx, commands...)
 	return p.retry(ctx, saved, first, func(some []int) []rueidis.RedisResult {
 		return attempt(ctx, lists.Map(some, func(i int) rueidis.Completed { return saved[i].build(p.Client.B()) })...)

@@ -60,14 +60,5 @@ func (s savedCommand) build(b rueidis.Builder) rueidis.Completed {
 	if s.Slot() >= keyslot.Count { // outside a cluster, or without a key
 		return command
 	}
-	return command.SetSlot(s.keyOfSlot())
-}
-
-// keyOfSlot returns a key in the command's slot. That is one of its arguments, unless the caller has used SetSlot.
-func (s savedCommand) keyOfSlot() string {
-	inSlot := func(key string) bool { return keyslot.Of(key) == int(s.Slot()) }
-	if i := slices.IndexFunc(s.parts, inSlot); i >= 0 {
-		return s.parts[i]
-	}
-	return keyslot.KeyInSlot("", int(s.Slot()))
+	return conn.InSlot(command, s.Slot())
 }
