@@ -16,16 +16,20 @@ import (
 	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
-// A phase is the part of a client's life that an event meets. A drill has each client once in each phase.
+// A phase is the part of a client's life that an event meets. A drill has each client once in each of its phases.
 type phase string
 
 const (
 	steady   phase = "steady"
 	starting phase = "start-up"
 	closing  phase = "Close"
+	hitsOnly phase = "hits" // the client reads only unchanged keys, and writes again well after the event
 )
 
-var phases = []phase{steady, starting, closing}
+var (
+	commonPhases = []phase{steady, starting, closing} // of every client
+	phases       = []phase{steady, starting, closing, hitsOnly}
+)
 
 // A callKind groups the calls that are compared between two clients.
 type callKind int
@@ -91,6 +95,7 @@ type actor struct {
 	subject  atomic.Pointer[subject] // nil until it has started
 	closed   atomic.Bool
 	unrouted atomic.Bool // its readiness probe fails
+	onlyHits atomic.Bool // the phase hitsOnly has begun
 	busy     atomic.Int64
 
 	mu        sync.Mutex
@@ -211,10 +216,14 @@ func (a *actor) resume(ctx context.Context) {
 		offset = announcedKeys
 	}
 	r := actorReader{a, s, offset, a.witness(oracle.Default, nearcache.DefaultMaxStaleness), a.witness(oracle.Fresh, 0)}
+	if a.onlyHits.Load() {
+		repeat(2*readPace, func(ctx context.Context, _ int) { r.check(ctx) })
+		return
+	}
 	repeat(readPace, r.step)
 	repeat(writePace, func(ctx context.Context, turn int) {
 		if !a.unrouted.Load() {
-			_ = a.call(ctx, writeCall, a.deadline(), func(ctx context.Context) error { return s.put(ctx, a.drill.keyName(turn%8), "small") })
+			_ = a.write(ctx, s, turn%8)
 		}
 	})
 	waits := a.phase != starting // a drop-in client may start while its plain client cannot, and so makes no call
@@ -244,6 +253,12 @@ func (a *actor) resume(ctx context.Context) {
 			})
 		})
 	}
+}
+
+func (a *actor) write(ctx context.Context, s *subject, key int) error {
+	return a.call(ctx, writeCall, a.deadline(), func(ctx context.Context) error {
+		return s.put(ctx, a.drill.keyName(key), "small")
+	})
 }
 
 func (a *actor) witness(demand oracle.Demand, bound time.Duration) *oracle.Reader {
@@ -366,8 +381,9 @@ func (a *actor) working() (streak, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.streak
+	hasWritten := func(times int) bool { return s.writes >= times || a.onlyHits.Load() }
 	if a.drill.untimed { // a stall of the machine makes a heartbeat late, which ends any streak
-		return s, s.checks >= 1 && s.writes >= 2
+		return s, s.checks >= 1 && hasWritten(2)
 	}
-	return s, s.checks >= 4 && s.writes >= 8 && time.Since(s.since) >= streakLength
+	return s, s.checks >= 4 && hasWritten(8) && time.Since(s.since) >= streakLength
 }

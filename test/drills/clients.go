@@ -28,12 +28,20 @@ type drillClient struct {
 	announced bool // it has RequireBus, so the outsider announces each write on the bus
 	byKey     bool // it has RequireKeyTracking
 	early     bool // it starts without Redis, and its cache has a loader
+	hitsOnly  bool // it also has that phase
 	feature   oracle.Feature
 	open      func(context.Context, *actor) (*subject, error) // after an error the subject is nil, or has close
 }
 
 // typed reports whether the client has the library's own API, whose calls return by their deadline.
 func (c *drillClient) typed() bool { return c.plain != "" && !c.dropIn }
+
+func (c *drillClient) phases() []phase {
+	if c.hitsOnly {
+		return phases
+	}
+	return commonPhases
+}
 
 const (
 	plainRueidis = "rueidis"
@@ -45,7 +53,7 @@ const (
 const itemLife = time.Hour
 
 var drillClients = []*drillClient{
-	{name: "cache", plain: plainRueidis, open: openCache},
+	{name: "cache", plain: plainRueidis, open: openCache, hitsOnly: true},
 	{name: "loader", plain: plainRueidis, open: openCache, sourced: true},
 	{name: "probed", plain: plainRueidis, open: openCache, probed: true},
 	{name: "RequireBus", plain: plainRueidis, open: openCache, announced: true},
@@ -56,10 +64,10 @@ var drillClients = []*drillClient{
 	{name: "pubsub", plain: plainRueidis, open: openBus},
 	{name: "sharded", plain: plainRueidis, open: openBus},
 	{name: "streams", plain: plainRueidis, open: openBus},
-	{name: "NewRueidis", plain: plainRueidis, open: openRueidis, dropIn: true},
-	{name: plainRueidis, open: openRueidis},
-	{name: "Attach", plain: plainGoRedis, open: openGoRedis, dropIn: true},
-	{name: plainGoRedis, open: openGoRedis},
+	{name: "NewRueidis", plain: plainRueidis, open: openRueidis, dropIn: true, hitsOnly: true},
+	{name: plainRueidis, open: openRueidis, hitsOnly: true},
+	{name: "Attach", plain: plainGoRedis, open: openGoRedis, dropIn: true, hitsOnly: true},
+	{name: plainGoRedis, open: openGoRedis, hitsOnly: true},
 }
 
 // A subject is an open client. A function is nil if the client has no such call. A nil item is an absent key.
@@ -227,7 +235,11 @@ func openRueidis(_ context.Context, a *actor) (*subject, error) {
 			return allItems(c.DoMultiCache(ctx, commands...), rig.ItemOf)
 		},
 		put: func(ctx context.Context, key, value string) error {
-			return c.Do(ctx, c.B().Set().Key(a.ownPrefix+key).Value(value).Build().ToRetryable()).Error()
+			set := c.B().Set().Key(a.ownPrefix + key).Value(value).Build()
+			if !a.onlyHits.Load() { // a retry would hide an outdated slot map
+				set = set.ToRetryable()
+			}
+			return c.Do(ctx, set).Error()
 		},
 		close: func(context.Context) error { c.Close(); return nil },
 	}

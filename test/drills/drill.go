@@ -79,7 +79,7 @@ func runDrill(ctx context.Context, request drillRequest) (_ []*outcome, err erro
 		dialTimeout = rig.Patience
 	}
 	for _, c := range d.clients {
-		for _, p := range phases {
+		for _, p := range c.phases() {
 			d.actors = append(d.actors, &actor{
 				drill: d, client: c, phase: p, ownPrefix: fmt.Sprintf("drill:own%d:", len(d.actors)),
 				tap: &tap{site: d.site, dialTimeout: dialTimeout, lifetime: e.lifetime},
@@ -112,7 +112,7 @@ func (d *drill) run(ctx context.Context) ([]*outcome, error) {
 	for _, a := range d.actors {
 		all[a] = &outcome{Client: a.client.name, Phase: a.phase, client: a.client}
 	}
-	early := d.inPhase(steady, closing)
+	early := d.inPhase(steady, closing, hitsOnly)
 	if err := d.underTraffic(ctx, all, func(traffic context.Context) error {
 		for _, a := range early {
 			a.spawn(traffic, a.start)
@@ -131,6 +131,7 @@ func (d *drill) run(ctx context.Context) ([]*outcome, error) {
 		return nil, err
 	}
 	d.awaitIdle(ctx, all)
+	d.writeAfterHits(ctx)
 	for _, a := range d.actors {
 		a.mu.Lock()
 		all[a].tallies, all[a].stale, all[a].misreport = a.tallies, a.stale, a.misreport
@@ -172,10 +173,11 @@ func (d *drill) underTraffic(ctx context.Context, all outcomes, do func(traffic 
 
 // doEvent does the event, and waits until the clients work again.
 func (d *drill) doEvent(ctx, traffic context.Context, all outcomes) error {
-	for _, a := range d.inPhase(steady, closing) {
+	for _, a := range d.inPhase(steady, closing, hitsOnly) {
 		a.mu.Lock()
 		a.tallies = [callKinds]callTally{}
 		a.mu.Unlock()
+		a.onlyHits.Store(a.phase == hitsOnly)
 		a.resume(traffic)
 	}
 	d.strike = sync.OnceFunc(func() {
@@ -201,7 +203,7 @@ func (d *drill) doEvent(ctx, traffic context.Context, all outcomes) error {
 		d.startPeers(traffic) // the servers may have changed, and only what is heard from now on counts
 	}
 	var fit []*actor
-	for _, a := range d.inPhase(steady, starting) {
+	for _, a := range d.inPhase(steady, starting, hitsOnly) {
 		if unfit := of(slices.Collect(maps.Values(all)), a.client.name, steady)[0].unfit; unfit != "" {
 			all[a].recovery.why = unfit
 		} else {

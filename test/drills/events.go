@@ -28,6 +28,7 @@ type drillEvent struct {
 	lossy    bool   // invalidations may be lost or repeated; only loader, RequireBus and RequireKeyTracking take part
 
 	replacesPrimary bool // sentinels or a name make another server the primary
+	slowDials       bool // even after the event, a new connection takes longer than RemoteTimeout
 
 	persistent, replicas, detectsFailures bool // of the servers
 
@@ -85,7 +86,7 @@ var drillEvents = append([]*drillEvent{
 	{name: "connections-killed", do: killRepeatedly("")},
 	{name: "tracking-killed", topology: single, harmless: true, prepare: shareRedis, do: killRepeatedly("t")},
 	{name: "restricted-user", topology: single, rights: "+@all -@dangerous", do: killRepeatedly("")},
-	{name: "slow-handshake", topology: single, dialTimeout: 10 * time.Second, do: slowHandshake},
+	{name: "slow-handshake", topology: single, slowDials: true, dialTimeout: 10 * time.Second, do: slowHandshake},
 	{name: "tokens-rotate", topology: single, tokens: true, harmless: true, do: rotateTokens},
 	{name: "tokens-fail", topology: single, tokens: true, harmless: true, do: failTokens},
 	{name: "tokens-hang", topology: single, tokens: true, do: hangTokens},

@@ -33,10 +33,11 @@ const (
 
 	// Rule 4: soon after the plain client works again, every call succeeds, L1 answers, and Health is clean. While Redis keeps
 	// answering, no typed call fails. Health and Stats agree with a mirror's reads.
-	neverWorks      check = "4 never works"
-	needlessFailure check = "4 needless failure"
-	slowRecovery    check = "4 slow recovery"
-	wrongReport     check = "4 wrong report"
+	neverWorks       check = "4 never works"
+	needlessFailure  check = "4 needless failure"
+	slowRecovery     check = "4 slow recovery"
+	failedFirstWrite check = "4 failed first write"
+	wrongReport      check = "4 wrong report"
 
 	// Rule 5: afterwards connections, goroutines and the idle rates of commands and token requests return to what they were.
 	moreConnections check = "5 connections"
@@ -59,7 +60,8 @@ func (c check) inexcusable() bool {
 // timed reports whether a slow machine alone can fail the check. A start has timeouts that a drop-in client cannot raise.
 func (c check) timed() bool {
 	overload := c == worseThanControl
-	return overload || c.isRate() || c == failedStart || c == lateStart || c == lateCall || c == lateClose || c == needlessFailure
+	late := c == lateStart || c == lateCall || c == lateClose
+	return overload || late || c.isRate() || c == failedStart || c == needlessFailure || c == failedFirstWrite
 }
 
 const (
@@ -113,6 +115,14 @@ func of(all []*outcome, client string, wanted ...phase) []*outcome {
 	return lists.Filter(all, func(o *outcome) bool { return o.Client == client && slices.Contains(wanted, o.Phase) })
 }
 
+// plains returns the outcomes of the plain client that o is compared with. The phase hitsOnly excuses no other phase.
+func (o *outcome) plains(all []*outcome) []*outcome {
+	if o.Phase == hitsOnly {
+		return of(all, o.client.plain, phases...)
+	}
+	return of(all, o.client.plain, commonPhases...)
+}
+
 // judgeDrill applies the rules to the clients of the library.
 func judgeDrill(all []*outcome, e *drillEvent, untimed bool) {
 	for _, o := range all {
@@ -130,7 +140,7 @@ func judgeDrill(all []*outcome, e *drillEvent, untimed bool) {
 			}
 			continue
 		}
-		plains := of(all, o.client.plain, phases...)
+		plains := o.plains(all)
 		// A drop-in client reads where its plain client does, so it cannot be fresher.
 		if o.stale != "" && (o.client.typed() || !slices.ContainsFunc(plains, func(p *outcome) bool { return p.stale != "" })) {
 			o.find(staleRead, "%s", o.stale)
@@ -147,6 +157,9 @@ func judgeDrill(all []*outcome, e *drillEvent, untimed bool) {
 			o.judgeCalls(e.harmless)
 		}
 		o.judgeRecovery(plains, untimed)
+		if o.Phase == hitsOnly {
+			o.judgeFirstWrites(of(all, o.client.plain, hitsOnly)[0], e)
+		}
 		o.Findings = append(o.Findings, o.excess(all, untimed)...)
 		if o.leaks(all) {
 			o.find(leftBehind, "%d connections and %d goroutines", o.left.connections, o.left.goroutines)
@@ -243,7 +256,7 @@ func (o *outcome) judgeRecovery(plains []*outcome, untimed bool) {
 // excess returns what an idle client uses beyond what it did before the event. A drop-in client may add what its plain client adds.
 func (o *outcome) excess(all []*outcome, untimed bool) []finding {
 	first := of(all, o.Client, steady)[0]
-	if o.client.plain == "" || o.Phase == closing || first.unfit != "" {
+	if o.client.plain == "" || o.Phase == closing || o.Phase == hitsOnly || first.unfit != "" {
 		return nil
 	}
 	base, now := first.before, o.after
@@ -281,5 +294,5 @@ func (o *outcome) excess(all []*outcome, untimed bool) []finding {
 // leaks reports whether a closed client holds something. A drop-in client is excused if its plain client does too.
 func (o *outcome) leaks(all []*outcome) bool {
 	holds := func(o *outcome) bool { return o.left.connections+o.left.goroutines > 0 }
-	return o.client.plain != "" && holds(o) && (o.client.typed() || !slices.ContainsFunc(of(all, o.client.plain, phases...), holds))
+	return o.client.plain != "" && holds(o) && (o.client.typed() || !slices.ContainsFunc(o.plains(all), holds))
 }

@@ -15,7 +15,7 @@ import (
 func soundOutcomes() (all []*outcome) {
 	idle := usage{connections: 5, goroutines: 30, commands: 8, tokens: 2}
 	for _, c := range drillClients {
-		for _, p := range phases {
+		for _, p := range c.phases() {
 			all = append(all, &outcome{Client: c.name, Phase: p, client: c, before: idle, after: idle, servers: 1})
 		}
 	}
@@ -225,5 +225,30 @@ func TestGoroutinesAreCountedByActor(t *testing.T) {
 	<-started
 	if got := goroutinesByActor(); got[a.String()] != 2 {
 		t.Errorf("the counts are %v", got)
+	}
+}
+
+func TestWritesAfterOnlyHits(t *testing.T) {
+	for _, test := range []struct {
+		name, client      string
+		fails, plainFails phase
+		slowDials         bool
+		want              []check
+	}{
+		{"plain writes fail during the event", "NewRueidis", hitsOnly, steady, false, []check{failedFirstWrite}},
+		{"plain writes fail afterwards", "NewRueidis", hitsOnly, hitsOnly, false, nil},
+		{"they excuse no other phase", "NewRueidis", steady, hitsOnly, false, []check{failedCall}},
+		{"they excuse no typed cache", "cache", hitsOnly, hitsOnly, false, []check{failedFirstWrite}},
+		{"a dial exceeds RemoteTimeout", "cache", hitsOnly, steady, true, nil},
+		{"that excuses no drop-in client", "Attach", hitsOnly, steady, true, []check{failedFirstWrite}},
+	} {
+		all := soundOutcomes()
+		o := of(all, test.client, test.fails)[0]
+		o.tallies[writeCall].failed = 1
+		of(all, o.client.plain, test.plainFails)[0].tallies[writeCall].failed = 1
+		judgeDrill(all, &drillEvent{slowDials: test.slowDials}, false)
+		if got := lists.Map(o.Findings, func(f finding) check { return f.Check }); !slices.Equal(got, test.want) {
+			t.Errorf("%s: found %q, want %q", test.name, got, test.want)
+		}
 	}
 }
