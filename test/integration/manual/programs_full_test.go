@@ -91,7 +91,7 @@ func snippetProgram(t *testing.T, name, wrapper string) program {
 			imports, declarations, _ := strings.Cut(code, "\n)\n")
 			parts[0] = withImports(parts[0], imports+"\n)\n")
 			parts = append(parts, declarations)
-		case strings.HasPrefix(code, "func ") || strings.HasPrefix(code, "type "):
+		case strings.HasPrefix(code, "func ") || strings.HasPrefix(code, "type ") || strings.HasPrefix(code, "var "):
 			parts = append(parts, code)
 		default:
 			parts = append(parts, "func "+wrapper+"() {\n"+code+usesOfVariables(t, code)+"}\n")

@@ -3,16 +3,23 @@ package main
 
 import (
 	"context"
+	"database/sql"
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
 func fileOf(t *testing.T, content []byte) string {
@@ -55,18 +62,69 @@ func TestEmptyPageIsCached(t *testing.T) {
 	}
 }
 
-func TestTelemetryProbeAndShutdown(t *testing.T) {
+func TestHandlerChecksTheID(t *testing.T) {
+	t.Cleanup(func() { config.Load = loadUser })
+	config.Load = func(_ context.Context, id string) (User, error) {
+		switch id {
+		case "42":
+			return User{ID: id}, nil
+		case "7":
+			return User{}, sql.ErrNoRows
+		}
+		return User{}, errors.New("the query has failed")
+	}
+	virtualtime.Test(t, func(t *testing.T) {
+		client = newTestClient(t)
+		users = must(newUsers())
+		for id, want := range map[string]int{"42": 200, "042": 200, "7": 404, "": 404, strings.Repeat("1", 99): 404, "8": 503} {
+			request, response := httptest.NewRequest("GET", "/", nil), httptest.NewRecorder()
+			request.SetPathValue("id", id)
+			serveUser(response, request)
+			if response.Code != want {
+				t.Errorf("the ID %q gets %d, want %d", id, response.Code, want)
+			}
+		}
+	})
+}
+
+// logOutOnSecondNode publishes on another bus, and then restores the guide's variables.
+func logOutOnSecondNode(ctx context.Context, url string) {
+	firstBus, firstTelemetry, firstLogouts := bus, busTelemetry, logouts
+	check(openBus(must(clientOptions(url, ""))))
+	check(announceLogout(ctx, "42"))
+	check(errors.Join(bus.Close(ctx), busTelemetry.Close()))
+	bus, busTelemetry, logouts = firstBus, firstTelemetry, firstLogouts
+}
+
+// The service starts while Redis is down, gets a message from a second node, survives an outage, and shuts down.
+func TestWholeService(t *testing.T) {
 	var spans strings.Builder
 	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		must(io.Copy(&spans, r.Body))
 	}))
 	defer collector.Close()
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.URL)
-	tracers := must(startTelemetry(t.Context()))
+	var checks atomic.Int64
+	var handledIn atomic.Value // the trace of closeSockets
+	loadPage = func(context.Context, string) ([]Order, error) { return []Order{{"1"}}, nil }
+	checkSessions = func(context.Context) { checks.Add(1) }
+	closeSockets = func(ctx context.Context, _ string) error {
+		handledIn.Store(trace.SpanContextFromContext(ctx).TraceID())
+		return nil
+	}
 	redis := redistest.Start(t, redistest.Config{})
-	client = must(openClient(t.Context(), "redis://"+redis.Addr(), ""))
-	orders = must(newOrders(func(context.Context, string) ([]Order, error) { return []Order{{"1"}}, nil }))
+	url := "redis://" + redis.Addr()
+	redis.Kill()
+	check(start(t.Context(), nil, url, ""))
 	must(orders.Get(t.Context(), "7:1"))
+	check(redis.Restart(t.Context()))
+	testutil.Eventually(t, "the node has subscribed", func() bool { return checks.Load() > 0 })
+
+	request, span := tracers.Tracer("guide").Start(t.Context(), "request")
+	logOutOnSecondNode(request, url)
+	testutil.Eventually(t, "the handler has run in the request's trace", func() bool {
+		return handledIn.Load() == span.SpanContext().TraceID()
+	})
 
 	answers := func(path, text string) bool {
 		response := httptest.NewRecorder()
@@ -79,14 +137,19 @@ func TestTelemetryProbeAndShutdown(t *testing.T) {
 	if !answers("/metrics", "nearcache_requests_total{") {
 		t.Error("the metrics lack the cache's requests")
 	}
+	checks.Store(0)
 	redis.Kill()
 	testutil.Eventually(t, "the probe reports the outage", func() bool { return answers("/readyz", `"ready":false`) })
 	check(redis.Restart(t.Context()))
 	testutil.Eventually(t, "the probe reports the recovery", func() bool { return answers("/readyz", `"ready":true`) })
+	testutil.Eventually(t, "the node has caught up after the gap", func() bool { return checks.Load() > 0 })
 
-	check(shutDown(new(http.Server), tracers))
+	check(shutDown(new(http.Server)))
+	if err := announceLogout(t.Context(), "42"); !errors.Is(err, broadcast.ErrClosed) {
+		t.Errorf("after the shutdown, the bus returns %v", err)
+	}
 	collector.Close()
-	for _, text := range []string{"load orders", "shop"} {
+	for _, text := range []string{"load orders", "publish logouts", "process logouts", "shop"} {
 		if !strings.Contains(spans.String(), text) {
 			t.Errorf("after the shutdown, the collector lacks %q", text)
 		}
