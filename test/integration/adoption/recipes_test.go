@@ -9,7 +9,7 @@ import (
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-// These are the recipes of docs/adopting.md and docs/design/porting.md that rely on more than one documented call.
+// These are the recipes of docs/adopting.md that rely on more than one documented call.
 
 func TestRecipeBatchLoaderInContext(t *testing.T) {
 	type loaderKey struct{}

@@ -247,12 +247,9 @@ func TestTheManualsACLCommandCanBePasted(t *testing.T) {
 // The user of the manual's command gets the additions for a bus on Redis Pub/Sub.
 func TestTheManualsACLSufficesForAReloader(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(root + "/docs/operations.md")
-	Check(t, err)
-	_, additions, _ := strings.Cut(string(page), "\nACL SETUSER node +publish")
-	additions, _, _ = strings.Cut(additions, "\n")
+	additions := textBlock(t, "messages.md", "ACL permissions")
 	server := redistest.Start(t, redistest.Config{})
-	server.Do(t, strings.Fields(textBlock(t, "operations.md", "ACL permissions")+" +publish"+additions)...)
+	server.Do(t, strings.Fields(textBlock(t, "operations.md", "ACL permissions")+" "+additions)...)
 	redis := OptionsFor(server).Redis
 	redis.Username, redis.Password = "node", "password"
 	transport, err := broadcast.NewRedisPubSub(broadcast.RedisOptions{Client: redis})

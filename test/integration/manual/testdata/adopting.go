@@ -5,7 +5,9 @@ package main
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
+	"reflect"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -27,6 +29,10 @@ var (
 	redisOptions *redis.Options
 	rdb          *redis.Client
 	option       rueidis.ClientOption
+	raw          *nearcache.Cache[[]byte]
+	key          string
+	dest         any
+	query        func(dest any) error
 )
 
 func main() {}
