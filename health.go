@@ -70,7 +70,7 @@ func (c *client) Health() Health {
 		Ready:       true,
 		Link:        worst(links),
 		Links:       links,
-		Undelivered: UndeliveredStats(c.node.Remote.Waiting()),
+		Undelivered: UndeliveredStats(c.node.Remote.PendingStats()),
 		Refusals:    refusals(c.node.Servers.Refusals()),
 	}
 	for _, s := range c.node.Servers.All() {
@@ -102,7 +102,7 @@ func (c *client) Health() Health {
 		health.Reason = c.node.Embedded.Crowding()
 	}
 	// Invalidations are lost when their queue overflows in an outage. Append that report, or the outage would hide it.
-	if loss := c.node.Remote.Undelivered.LossReport(); loss != "" {
+	if loss := c.node.Remote.PendingDeletions.LossReport(); loss != "" {
 		health.Reason = strings.TrimPrefix(health.Reason+"; "+loss, "; ")
 	}
 	if c.node.Closed() {

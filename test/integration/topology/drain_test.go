@@ -22,7 +22,7 @@ func drain(t *testing.T, client *nearcache.Client, old, next *redistest.Server, 
 	}
 	closed := make(chan error, 1)
 	go func() { closed <- client.Close(Bounded(t)) }()
-	Eventually(t, "Close waits for the deletion", extension.NodeOf(client).Remote.Undelivered.IsClosing)
+	Eventually(t, "Close waits for the deletion", extension.NodeOf(client).Remote.PendingDeletions.IsClosing)
 
 	Check(t, failOver(Bounded(t)))
 	Check(t, <-closed)

@@ -57,7 +57,7 @@ func TestLeaseRemovalEndsOnlyAfterALastingRefusal(t *testing.T) {
 		proxy, client := loadWithFailingScripts(t, "garnet", "ERR This instance has Lua scripting support disabled")
 		Eventually(t, "the node tries the removal and gives it up", func() bool {
 			tried := proxy.Requests(func(r Request) bool { return r.Is("EVAL") && r.Args[3] == Prefix+"garnet" })
-			return len(tried) > 0 && extension.NodeOf(client).Remote.Undelivered.Waiting.Load() == 0
+			return len(tried) > 0 && extension.NodeOf(client).Remote.PendingDeletions.IsEmpty()
 		})
 	})
 	t.Run("a server that is loading", func(t *testing.T) {
