@@ -12,10 +12,48 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/repeat"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // This file spares the writes with Config.Store that have survived a failover. A repeat would delete their values, and
 // a reader without a loader, such as a mirror, could not restore them.
+
+const startingPause = 100 * time.Millisecond
+
+// repeatStore is a Store as package repeat sees it.
+type repeatStore struct{ *Store }
+
+type primary struct{ *servers.Server }
+
+func (p primary) Address() string { return p.Node.Address }
+
+func (r repeatStore) Owner(key string) repeat.Primary { return primary{r.Servers.Of("", key)} }
+
+func (r repeatStore) MayFailOver() bool { return r.Caches.MayFailOver() }
+
+func (r repeatStore) Repeatable(key string) (string, bool) { return r.Caches.Repeatable(key) }
+
+// Prepare returns the deletion that repeats a key's invalidation. For gone, see Store.Delete.
+func (r repeatStore) Prepare(key string, gone time.Duration) pending.Entry {
+	entry := pending.EntryWith(gone)
+	entry.Tombstones = entry.Tombstones.AtLeast(r.Tombstones.neededFor(key))
+	entry.Find = r.Caches.Finder(key)
+	return entry
+}
+
+// Queue queues the result of Prepare, and reports false if the queue is full. For name, see Caches.Repeatable.
+func (r repeatStore) Queue(key, name string, entry pending.Entry) (queued bool) {
+	defer r.Caches.Forget(key) // the next read or write asks Redis, and so delivers the deletion first
+	if !r.hasRedis() {
+		r.announceLater(r.withNotes([]string{key}, entry.Tombstones.Gone)...)
+		return true
+	}
+	return r.PendingDeletions.Enqueue(entry, name)
+}
+
+func (r repeatStore) SurvivalCheck() func(context.Context, []repeat.Stored) []bool {
+	return (&survivalCheck{store: r.Store}).run
+}
 
 // A survivalCheck compares remembered writes with Redis. Its batches share their timeouts, so that a hung server does
 // not delay each of them.
@@ -47,8 +85,6 @@ func (c *survivalCheck) run(ctx context.Context, writes []repeat.Stored) (surviv
 	}
 	return survived
 }
-
-const startingPause = 100 * time.Millisecond
 
 // fetch reads keys from their primaries. It waits for a server that is still starting, which would refuse the
 // deletions too.

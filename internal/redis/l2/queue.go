@@ -109,3 +109,14 @@ func (r *Store) removeMarkers(ctx context.Context, markers []pending.Removal) {
 		markers[i].Removed, markers[i].Err, markers[i].Unsupported = swap.Replaced, swap.Err, send.IsUnsupported(swap.Err)
 	}
 }
+
+// PendingStats returns the statistics of pending invalidations: deletions that wait for Redis, plus announcements that wait
+// for the bus.
+func (r *Store) PendingStats() pending.Stats {
+	sum, other := r.PendingDeletions.Stats(), r.PendingAnnouncements.Stats()
+	sum.Keys, sum.Prefixes, sum.Delivered = sum.Keys+other.Keys, sum.Prefixes+other.Prefixes, sum.Delivered+other.Delivered
+	if sum.Since.IsZero() || !other.Since.IsZero() && other.Since.Before(sum.Since) {
+		sum.Since = other.Since
+	}
+	return sum
+}

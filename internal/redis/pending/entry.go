@@ -1,0 +1,65 @@
+package pending
+
+import (
+	"context"
+	"time"
+)
+
+// An Entry is a key whose deletion or announcement waits in the queue.
+type Entry struct {
+	version   int       // incremented each time the key is queued again: see Complete
+	Remaining int       // how many more times to send it; 2 after a failed write: see l2.Store.QueueDelete
+	Denied    time.Time // when the ACL last denied the deletion
+
+	// Tombstones are those that the deletion needed when it was queued. Its cache may be closed before the delivery.
+	Tombstones Tombstones
+
+	// Forgets means that the deletion comes from Forget. The deletion of a prefix cannot replace it, because that
+	// writes only the tombstones that this node's caches need.
+	Forgets bool
+
+	// InFlight means that the caller has left, but its deletion is still running and will queue the key again if it
+	// fails. So the deletion does not count as lost yet if the queue is full.
+	InFlight bool
+
+	// Translated means that the deletion comes from a bus message of a node without this Redis. All nodes have received
+	// that message, so none announces the key again.
+	Translated bool
+
+	// Find looks up the Redis key of a tagged item, which depends on its tags' current generations. It is nil if the
+	// queued name is the Redis key.
+	Find Finder
+}
+
+// EntryWith returns a deletion to queue. For gone, see l2.Store.Delete.
+func EntryWith(gone time.Duration) Entry {
+	return Entry{Remaining: 1, Tombstones: Tombstones{Gone: gone}, Forgets: gone > 0}
+}
+
+// Tombstones are the TTLs of a key's two tombstones. 0 means that the tombstone is not needed.
+type Tombstones struct{ Lag, Gone time.Duration }
+
+func (t Tombstones) AtLeast(other Tombstones) Tombstones {
+	return Tombstones{Lag: max(t.Lag, other.Lag), Gone: max(t.Gone, other.Gone)}
+}
+
+// A Finder looks up the Redis keys of tagged items, which depend on their tags' current generations. It must be
+// comparable, because the pending deletions with equal Finders share one call.
+type Finder interface {
+	// Find returns a key or an error for each name under which a deletion was queued.
+	Find(ctx context.Context, names []string) (keys []string, failures []error)
+}
+
+// A Deletion is a snapshot of an Entry, or of a key under a pendingPrefix, taken before it is sent.
+type Deletion struct {
+	Name       string
+	version    int
+	ofPrefix   bool
+	Tombstones Tombstones
+	Translated bool
+	Find       Finder
+}
+
+func (p *Entry) snapshot(name string) Deletion {
+	return Deletion{Name: name, version: p.version, Tombstones: p.Tombstones, Translated: p.Translated, Find: p.Find}
+}

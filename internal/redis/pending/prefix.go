@@ -1,0 +1,133 @@
+package pending
+
+import (
+	"strings"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/tracking"
+)
+
+// A pendingPrefix is a prefix whose keys are all to be deleted.
+type pendingPrefix struct {
+	progress
+	version int             // renewed each time the prefix or one of its keys is queued again
+	Denied  time.Time       // when the ACL last denied the deletion
+	done    map[string]bool // keys that were already deleted singly, before a read or a write
+}
+
+// progress records the cluster slots in which a pending prefix has already been deleted. Without it, each retry would
+// delete the prefix on the healthy servers again while one server is down. Queue.mu guards it.
+type progress struct {
+	swept     topology.SlotSet // the slots in which the prefix is no longer pending
+	restarted int              // the prefix's version when the whole prefix was last queued
+	queued    map[int]int      // by slot: the prefix's version when a single key was last queued
+}
+
+// BeginPrefix queues a prefix that the caller is about to delete. The caller then calls CompletePrefix or DeliverLater.
+func (q *Queue) BeginPrefix(prefix string) (version int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.addPrefix(prefix)
+	return q.prefixes[prefix].version
+}
+
+// CompletePrefix records that all keys under a prefix were deleted. A prefix that was queued again since that version
+// stays pending.
+func (q *Queue) CompletePrefix(prefix string, version int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if p := q.prefixes[prefix]; p != nil && p.version == version {
+		delete(q.prefixes, prefix)
+		q.size.Add(-1)
+		q.delivered.Add(1)
+	}
+}
+
+// DeliverLater leaves the queued prefixes to the retry loop.
+func (q *Queue) DeliverLater() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.start()
+}
+
+// SweptSlots returns the slots in which a pending prefix has been deleted.
+func (q *Queue) SweptSlots(prefix string) (swept topology.SlotSet) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if p := q.prefixes[prefix]; p != nil {
+		swept = p.swept
+	}
+	return swept
+}
+
+// NoteSwept records the slots in which a failed attempt has deleted the prefix. version is the prefix's version at the
+// attempt's start. A slot that was queued again since then stays pending. Otherwise:
+//
+//  1. The attempt scans the slot of k.
+//  2. k is stored again, and a Delete of k fails. The pending prefix includes k, so k gets no entry of its own.
+//  3. The slot is recorded as done, and k is never deleted.
+func (q *Queue) NoteSwept(prefix string, version int, covered *topology.SlotSet) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	p := q.prefixes[prefix]
+	if p == nil || p.restarted > version {
+		return
+	}
+	var again topology.SlotSet
+	for slot, queued := range p.queued {
+		if queued > version {
+			again.Add(slot, slot)
+		}
+	}
+	p.swept.Merge(covered.Without(&again))
+}
+
+// DeletedSingly reports whether a key under a pending prefix has already been deleted singly. The scan must then skip the key.
+// Otherwise:
+//
+//  1. Set of k first deletes k, because its prefix is pending, and then stores the new value.
+//  2. The scan of the prefix reaches k, and deletes the new value.
+func (q *Queue) DeletedSingly(key string) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	p := q.covering(key)
+	return p != nil && p.done[key]
+}
+
+// addPrefix queues a prefix. It replaces the keys under it if mergesWithPrefix says so, except those of Forget. The
+// caller holds the lock.
+func (q *Queue) addPrefix(prefix string) {
+	version := q.nextVersion()
+	if p := q.prefixes[prefix]; p != nil {
+		p.version, p.progress = version, progress{restarted: version}
+		clear(p.done)
+		return
+	}
+	q.prefixes[prefix] = &pendingPrefix{progress: progress{restarted: version}, version: version, done: make(map[string]bool)}
+	q.size.Add(1)
+	var merged []string // collected first, because the queue is no longer full after a removal
+	for key, p := range q.keys {
+		if strings.HasPrefix(key, prefix) && q.mergesWithPrefix(key) && !p.Forgets {
+			merged = append(merged, key)
+		}
+	}
+	for _, key := range merged {
+		q.remove(key)
+	}
+}
+
+// covering returns the pending prefix whose deletion includes a key, or nil. Deleting a prefix never includes
+// tombstones, locks, or the slots that it has already finished. The caller holds the lock.
+func (q *Queue) covering(key string) *pendingPrefix {
+	for prefix, p := range q.prefixes {
+		if strings.HasPrefix(key, prefix) && !q.config.Spared(key) && !p.swept.Has(tracking.Slot(key)) {
+			return p
+		}
+	}
+	return nil
+}
+
+// mergesWithPrefix reports whether a pending prefix may stand in for a key. A deletion keeps its own entry unless the
+// queue is full, because a failover repeats only the deletions of keys. The caller holds the lock.
+func (q *Queue) mergesWithPrefix(key string) bool { return q.config.FallsBackToPrefix || !q.fits(key) }
