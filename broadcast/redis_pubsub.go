@@ -95,7 +95,8 @@ func (t *redisPubSub) serverOf(channel string) (*redisServer, error) {
 }
 
 // Send implements [Transport].
-func (t *redisPubSub) Send(ctx context.Context, frame Frame) error {
+func (t *redisPubSub) Send(ctx context.Context, frame Frame) (err error) {
+	defer t.redact(&err)
 	// The data is copied, since rueidis may still hold the command after ctx has ended.
 	channel, data, verb := t.prefix+frame.Topic, string(frame.Data), "PUBLISH"
 	if t.sharded {

@@ -23,7 +23,8 @@ var (
 // The command is a repeated subscription to the channel, which changes nothing. PING would not do: a proxy may answer
 // PING itself, but forwards a subscription. On a cluster, only the shard that owns the slot accepts the subscription. A
 // replica accepts it too, so HELLO checks the server's role in the same round trip.
-func (t *redisPubSub) Fence(ctx context.Context, topic string) error {
+func (t *redisPubSub) Fence(ctx context.Context, topic string) (err error) {
+	defer t.redact(&err)
 	if !t.sharded && t.router.kind == topology.Cluster {
 		return errClusterPubSub
 	}

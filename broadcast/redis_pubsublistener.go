@@ -30,7 +30,8 @@ type pubSubListener struct {
 }
 
 // Listen implements [Transport].
-func (t *redisPubSub) Listen(ctx context.Context, topic string, receiver Receiver) (Listener, error) {
+func (t *redisPubSub) Listen(ctx context.Context, topic string, receiver Receiver) (_ Listener, err error) {
+	defer t.redact(&err)
 	l := &pubSubListener{transport: t, channel: t.prefix + topic, receiver: receiver, done: make(chan struct{}), outcome: make(chan error, 1)}
 	l.trouble.Store(new(error))
 	l.ctx, l.stop = context.WithCancel(t.ctx)
@@ -38,7 +39,6 @@ func (t *redisPubSub) Listen(ctx context.Context, topic string, receiver Receive
 		l.stop()
 		return nil, ErrClosed
 	}
-	var err error
 	select {
 	case err = <-l.outcome:
 	case <-ctx.Done():

@@ -33,6 +33,9 @@ func startRedis(options RedisOptions, capabilities Capabilities, over func(*redi
 	if len(options.Client.InitAddress) == 0 {
 		return nil, errors.New("broadcast: RedisOptions.Client.InitAddress is empty: it needs at least one address of a server")
 	}
+	if err := checkNoCredentials(options.Client); err != nil {
+		return nil, err
+	}
 	t := &absentRedis{capabilities: capabilities, connected: make(chan struct{}), failed: make(chan struct{}), refused: make(chan error, 1)}
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	t.running.Go(func() {

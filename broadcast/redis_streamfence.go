@@ -14,7 +14,8 @@ import (
 // Fence implements [Fencer]. It reads the topic's stream to its end, together with the counters that reveal a loss. A
 // proxy cannot answer that read itself, because the read names a key. Fence runs concurrently with the blocked XREAD,
 // because interrupting XREAD costs a connection on servers without CLIENT UNBLOCK.
-func (t *redisStreams) Fence(ctx context.Context, topic string) error {
+func (t *redisStreams) Fence(ctx context.Context, topic string) (err error) {
+	defer t.redact(&err)
 	l := t.listenerOf(topic)
 	if l == nil {
 		return ErrClosed
