@@ -60,7 +60,8 @@ func (s *Sizer) Keys(size *ItemSize) int {
 //
 // send makes the round trip for the items [first, last), or for fewer, and returns their number and bytes.
 // fail gets the items of a failed batch, or all remaining items after two failures in a row.
-// With retry, a batch that timed out is sent again in smaller parts. Writes must not retry.
+// With retry, a batch that timed out is sent again in smaller parts, and later calls begin with such parts.
+// Writes must not retry.
 func (s *Sizer) Run(
 	ctx context.Context, n int, size *ItemSize, retry bool,
 	send func(first, last int, exclusive bool) (sent int, bytes int64, err error),
@@ -68,7 +69,8 @@ func (s *Sizer) Run(
 ) {
 	failures := 0
 	for first := 0; first < n; {
-		last, began := min(n, first+s.Keys(size)), localcache.Now()
+		planned := min(n-first, s.Keys(size))
+		last, began := first+size.capKeys(planned), localcache.Now()
 		expectedBytes := int64(last-first) * max(size.bytes.Load(), KeyBytes)
 		sent, bytes, err := send(first, last, expectedBytes > exclusiveBytes)
 		if !reply.IsNetworkError(err) {
@@ -81,6 +83,9 @@ func (s *Sizer) Run(
 		failures++
 		if errors.Is(err, context.DeadlineExceeded) && !Expired(ctx) {
 			s.timedOut()
+			if retry {
+				size.timedOut(sent)
+			}
 			mayBeTooLarge := first > 0 || sent > firstBatchKeys // otherwise the server is probably down
 			if retry && failures == 1 && mayBeTooLarge {
 				continue
@@ -88,6 +93,8 @@ func (s *Sizer) Run(
 		}
 		if failures > 1 || Expired(ctx) {
 			sent = n - first
+		} else if retry {
+			sent = planned // otherwise a capped batch would cost a second timeout while the server is down
 		}
 		fail(first, first+sent, err)
 		first += sent
@@ -95,7 +102,17 @@ func (s *Sizer) Run(
 }
 
 // An ItemSize estimates the bytes of one cache's items. The zero value has no estimate.
-type ItemSize struct{ bytes atomic.Int64 }
+type ItemSize struct {
+	bytes atomic.Int64
+
+	// maxKeys caps the batches after a timeout, which reveals no size. The next reply does, and resets maxKeys to 0.
+	// Sizer.Keys ignores the cap, because its callers would also split their loads during an outage.
+	maxKeys atomic.Int64
+}
+
+func (s *ItemSize) timedOut(keys int) { s.maxKeys.Store(int64(max(keys/4, 1))) }
+
+func (s *ItemSize) capKeys(keys int) int { return min(keys, cmp.Or(int(s.maxKeys.Load()), keys)) }
 
 func (s *ItemSize) record(bytes int64, items int) {
 	each := max(bytes/int64(items), 1)
@@ -103,4 +120,5 @@ func (s *ItemSize) record(bytes int64, items int) {
 		each = (3*before + each) / 4 // lower the estimate slowly, because a low estimate causes timeouts
 	}
 	s.bytes.Store(each)
+	s.maxKeys.Store(0)
 }

@@ -1,6 +1,8 @@
 package send
 
 import (
+	"context"
+	"slices"
 	"testing"
 	"time"
 )
@@ -43,5 +45,50 @@ func TestPortionsThatAreHalfEmptyDoNotGrow(t *testing.T) {
 	}
 	if size := p.limit(); size != minBatchBytes {
 		t.Errorf("%d", size)
+	}
+}
+
+// readBatches reads 100 items from a server that times out on more than fitting items. It returns the size of each
+// batch, and the number of failed items.
+func readBatches(s *Sizer, size *ItemSize, itemBytes, fitting int) (batches []int, failed int) {
+	send := func(first, last int, _ bool) (int, int64, error) {
+		items := last - first
+		batches = append(batches, items)
+		if items > fitting {
+			return items, 0, context.DeadlineExceeded
+		}
+		return items, int64(items * itemBytes), nil
+	}
+	s.Run(context.Background(), 100, size, true, send, func(first, last int, _ error) { failed += last - first })
+	return batches, failed
+}
+
+func TestBatchThatTimesOutShrinks(t *testing.T) {
+	for name, estimate := range map[string]int64{"no estimate": 0, "only absent keys so far": KeyBytes} {
+		s, size := &Sizer{timeout: time.Hour}, new(ItemSize)
+		size.bytes.Store(estimate)
+		for call, want := range []int{100, 100, 0, 0} {
+			if batches, failed := readBatches(s, size, 150_000, 10); failed != want {
+				t.Errorf("%s, call %d: %d items failed, want %d; batches %v", name, call, failed, want, batches)
+			}
+		}
+	}
+}
+
+// If the server is frozen, smaller batches do not help. They must not add timeouts, split loads, or outlast the outage.
+func TestOutageCostsOneSmallBatch(t *testing.T) {
+	s, size := &Sizer{timeout: time.Hour}, new(ItemSize)
+	for range 10 {
+		if batches, failed := readBatches(s, size, KeyBytes, 0); len(batches) != 1 || failed != 100 {
+			t.Fatalf("%d items failed in the batches %v, want all after one timeout", failed, batches)
+		}
+	}
+	if keys := s.Keys(size); keys != firstBatchKeys {
+		t.Errorf("callers split their keys into parts of %d", keys)
+	}
+	for _, want := range [][]int{{1, 99}, {100}} {
+		if batches, _ := readBatches(s, size, KeyBytes, 100); !slices.Equal(batches, want) {
+			t.Errorf("after the outage, the batches are %v, want %v", batches, want)
+		}
 	}
 }
