@@ -107,7 +107,7 @@ func TestNodesWithoutTrackingCountTheirFleet(t *testing.T) {
 }
 
 // The victim of counting connections: a bus node takes other programs' connections for nodes, and so reports its hits
-// less often. A node that tracks must not do that.
+// less often. It must count at most 32, or Redis would evict its hot keys. A node that tracks must count none.
 func TestOnlyNodesWithoutTrackingCountOtherPrograms(t *testing.T) {
 	t.Parallel()
 	const otherPrograms = 50
@@ -121,10 +121,23 @@ func TestOnlyNodesWithoutTrackingCountOtherPrograms(t *testing.T) {
 		Check(t, err)
 		return nodes
 	}
-	if nodes := countOf(onBus); nodes <= otherPrograms {
+	if nodes := countOf(onBus); nodes != 32 {
 		t.Errorf("the bus node counts %d nodes beside %d other programs", nodes, otherPrograms)
 	}
 	Eventually(t, "the node that tracks counts only itself", func() bool { return countOf(tracks) == 1 })
+}
+
+// FollowReplicas is for large fleets, so its count of connections has no limit.
+func TestFollowersCountAllConnections(t *testing.T) {
+	t.Parallel()
+	const connections = 50
+	n := StartFollowing(t, 1, nil)
+	for range connections {
+		n.Primary.Client(t)
+	}
+	if _, nodes, err := askEviction(t.Context(), n.Client); err != nil || nodes <= connections {
+		t.Errorf("the node counts %d nodes beside %d connections: %v", nodes, connections, err)
+	}
 }
 
 // askEviction asks a client's first server how it evicts, and how many nodes follow it.
