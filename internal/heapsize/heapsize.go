@@ -59,6 +59,7 @@ type plan struct {
 	pointers bool // the type has pointers, which changes how the allocator rounds it
 	leaf     bool // the values reference nothing that counts
 	sized    bool // the type or its pointer implements Sized
+	zone     bool // the type is *time.Location
 	hidden   bool // the struct has contents behind a lock, which a walk must not read
 
 	key, elem *plan
@@ -99,6 +100,7 @@ func build(t reflect.Type, made map[reflect.Type]*plan) *plan {
 	case reflect.Chan, reflect.Func, reflect.UnsafePointer:
 		p.leaf = true
 	case reflect.Pointer:
+		p.zone = t.Elem() == reflect.TypeFor[time.Location]()
 		if p.leaf = foreign(t.Elem()); !p.leaf {
 			p.elem = build(t.Elem(), made)
 		}
@@ -130,8 +132,8 @@ func build(t reflect.Type, made map[reflect.Type]*plan) *plan {
 	return p
 }
 
-// foreign reports whether pointers to t lead to data that the whole process shares, such as a time.Location. Such data
+// foreign reports whether pointers to t lead to data that the whole process shares, such as a reflect.Type. Such data
 // is not counted.
 func foreign(t reflect.Type) bool {
-	return t == reflect.TypeFor[time.Location]() || t.PkgPath() == "reflect" || t.PkgPath() == "internal/abi"
+	return t.PkgPath() == "reflect" || t.PkgPath() == "internal/abi"
 }

@@ -72,6 +72,10 @@ func TestAgainstTheHeap(t *testing.T) {
 		p := new([500]byte)
 		return [3]*[500]byte{p, p, p}
 	})
+	for _, offset := range []string{"Z", "+05:00", "+05:30", "-03:30", "+15:00"} {
+		at := `"2026-01-02T03:04:05` + offset + `"`
+		measure(t, "times at "+offset, fromJSON[[]time.Time]("["+at+","+at+"]"))
+	}
 	measure(t, "any from JSON", fromJSON[any](`{"a":[1,2,{"b":"a text of some length"}],"c":{"d":null,"e":true,"f":1.5},"g":"%d"}`))
 	measure(t, "structs from JSON", fromJSON[person](`{"ID":7,"Name":"Ada %d","Emails":["a%d@example.org","b%d@example.org"],"Home":{"Street":"A long one %d","City":"B"},
 		"Others":[{"Street":"C","Since":"2026-01-02T03:04:05Z"},{"City":"Dddddddddddddddd%d"}],"Balance":123456789012345678901234567890,"Extra":{"x":"y","z":"zzzzzz%d"}}`))
@@ -177,6 +181,18 @@ func TestWhatIsNotLookedInto(t *testing.T) {
 	n := 1
 	if size := sizeOf(&n); size != 0 {
 		t.Errorf("a number: %d", size)
+	}
+}
+
+func TestSharedTimeZones(t *testing.T) {
+	for _, zone := range []*time.Location{time.UTC, time.Local, time.FixedZone("IST", 19800), time.FixedZone("", 3600)} {
+		if size := sizeOf(&struct{ at time.Time }{time.Now().In(zone)}); size != 0 {
+			t.Errorf("the zone %q counts %d bytes", zone, size)
+		}
+	}
+	at := time.Now().In(time.FixedZone("", 19800))
+	if one, both := sizeOf(&at), sizeOf(&struct{ a, b time.Time }{at, at}); one == 0 || both != one {
+		t.Errorf("an unnamed zone counts %d bytes for one time, and %d for two", one, both)
 	}
 }
 

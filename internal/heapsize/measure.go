@@ -4,7 +4,7 @@ import "reflect"
 
 // measure returns the bytes that v references. p is the plan of its type.
 func (w *walk) measure(p *plan, v reflect.Value) int64 {
-	if p.leaf {
+	if p.leaf || p.zone && isSharedZone(v) {
 		return 0
 	}
 	if w.ledger != nil {
