@@ -18,6 +18,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/tags"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -435,7 +436,8 @@ func (c *client) explainItem(w http.ResponseWriter, r *http.Request, query url.V
 func (c *client) explainKey(w http.ResponseWriter, r *http.Request, full string) {
 	for entry := range c.node.Caches.Holders(full) {
 		if cache, typed := entry.Member.(*member); typed {
-			c.answerExplanation(w, r, cache.explain(r.Context(), full[len(entry.Prefix):]))
+			e := cache.explain(r.Context(), full[len(entry.Prefix):])
+			c.answerExplanation(w, r, c.orTaggedItem(r.Context(), e, entry.Prefix))
 			return
 		}
 	}
@@ -447,6 +449,32 @@ func (c *client) explainKey(w http.ResponseWriter, r *http.Request, full string)
 	}
 	const advice = "add the cache's prefix to the key, or give the parameter cache"
 	http.Error(w, fmt.Sprintf("no typed cache has a prefix of the key %q: %s", full, advice), http.StatusNotFound)
+}
+
+// orTaggedItem resolves an ambiguous key. If the key of a tagged item begins with "item:" or "tag:", it looks like one
+// of its cache's own Redis keys. literal explains that Redis key, and prefix is that of its cache. The item is meant if
+// the Redis key holds nothing, and either is too short for a location or the item is cached.
+func (c *client) orTaggedItem(ctx context.Context, literal Explanation, prefix string) Explanation {
+	if literal.exists() {
+		return literal
+	}
+	for _, t := range c.taggedCaches() {
+		word, ok := t.itemOf(prefix)
+		if !ok || word != itemsPrefix && word != tagsPrefix {
+			continue
+		}
+		rest := literal.Key[len(prefix):]
+		isTooShort := word == itemsPrefix && len(rest) <= tags.LocationBytes
+		if item := t.explain(ctx, word+rest); isTooShort || item.exists() {
+			return item
+		}
+	}
+	return literal
+}
+
+// exists reports whether L1 or Redis holds anything under the key.
+func (e Explanation) exists() bool {
+	return e.Local.Present || e.Remote.Present || e.Remote.Negative || e.Remote.Leased
 }
 
 func (c *client) watch(w http.ResponseWriter, r *http.Request, query url.Values) {

@@ -47,6 +47,34 @@ func TestInspectHandlerFindsTheCache(t *testing.T) {
 	}
 }
 
+// The key of a tagged item may begin with a word that the cache uses for its own Redis keys.
+func TestInspectHandlerFindsTaggedItems(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		client := Open(t, OptionsFor(StartRedis(t)))
+		config := nearcache.Config[string]{Name: "pages", Prefix: Prefix, Codec: nearcache.String()}
+		pages, err := nearcache.NewTagged(client, config, func(string) []string { return []string{"shop"} })
+		Check(t, err)
+		wantKey := func(asked, want string) {
+			t.Helper()
+			body := AskHandler(t, nearcache.InspectHandler(client), url.Values{"key": {asked}}.Encode()).Body.String()
+			if !strings.Contains(body, `"key":"`+want+`"`) {
+				t.Errorf("%s is not explained as %s: %.150s", asked, want, body)
+			}
+		}
+		for _, key := range []string{"42", "item:42", "item:" + strings.Repeat("Q", 30), "tag:go"} {
+			Check(t, pages.Set(t.Context(), key, "page"))
+			stored := pages.Explain(t.Context(), key).Key
+			wantKey(Prefix+key, stored)
+			wantKey(stored, stored)
+			Check(t, pages.Delete(t.Context(), key))
+			wantKey(stored, stored)
+		}
+		wantKey(Prefix+"item:absent", pages.Explain(t.Context(), "item:absent").Key)
+		wantKey(Prefix+"tag:shop", Prefix+"tag:shop")
+		wantKey(Prefix+"tag:unused", Prefix+"tag:unused")
+	})
+}
+
 // A timedResponse has a write deadline, as the responses of an http.Server with a WriteTimeout have. A deadline that
 // has passed cannot be extended.
 type timedResponse struct {
