@@ -103,5 +103,6 @@
 //
 // A failed span has the status Error, with the error's class as its description and in error.type; a span that succeeded keeps
 // the status Unset. Names and meanings of db.*, messaging.*, server.* and error.type are those of OpenTelemetry's semantic
-// conventions 1.43.0.
+// conventions 1.43.0. The manual lists the departures:
+// https://github.com/go-nearcache/nearcache/blob/main/docs/observability.md#semantic-conventions.
 package telemetry

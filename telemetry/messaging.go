@@ -77,11 +77,7 @@ func mostDispensable(headers map[string]string) string {
 func (p Publish) Recording() bool { return p.span.IsRecording() }
 
 // SetServer notes the broker on the span, unless its address is empty.
-func (p Publish) SetServer(broker Server) {
-	if broker.Address != "" && p.Recording() {
-		p.set(serverAttributes(broker)...)
-	}
-}
+func (p Publish) SetServer(broker Server) { p.setServer(broker) }
 
 // SetMessage notes the message's ID and the size of its payload, in bytes, on the span.
 func (p Publish) SetMessage(id string, size int) { p.setMessage(id, size) }
@@ -123,9 +119,17 @@ func (p Process) Recording() bool { return p.span.IsRecording() }
 // SetMessage notes the message's ID and the size of its payload, in bytes, on the span.
 func (p Process) SetMessage(id string, size int) { p.setMessage(id, size) }
 
+// SetServer notes the broker on the span, unless its address is empty.
+func (p Process) SetServer(broker Server) { p.setServer(broker) }
+
 // End records the outcome and counts the message as consumed.
-func (p Process) End(err error) {
-	p.count(p.t.instruments.consumedMessages, 1, err)
+func (p Process) End(err error) { p.EndBatch(1, err) }
+
+// EndBatch is End for work that has handled any number of messages, or none, as a reload does.
+func (p Process) EndBatch(messages int, err error) {
+	if messages > 0 {
+		p.count(p.t.instruments.consumedMessages, int64(messages), err)
+	}
 	p.end(err, classify)
 }
 
@@ -140,6 +144,12 @@ func (t *Telemetry) CountGap(ctx context.Context, from Destination, reason strin
 		semconv.MessagingDestinationName(from.Topic),
 		reasonKey.String(reason),
 	}))
+}
+
+func (o *operation) setServer(broker Server) {
+	if broker.Address != "" && o.span.IsRecording() {
+		o.set(serverAttributes(broker)...)
+	}
 }
 
 func (o *operation) setMessage(id string, size int) {

@@ -143,7 +143,8 @@ func TestSpansNameBrokerAndMessage(t *testing.T) {
 			t.Fatalf("%d messages came, want 4", len(b.heard.Messages()))
 		}
 		for _, m := range b.heard.Messages() {
-			for name, server := range map[string]string{"publish topic": "server.address=broker server.port=4222", "process topic": ""} {
+			const server = "server.address=broker server.port=4222"
+			for _, name := range []string{"publish topic", "process topic"} {
 				if !slices.ContainsFunc(b.fleet.recorder.Ended(), func(span sdktrace.ReadOnlySpan) bool {
 					attributes := describe(span.Attributes())
 					return span.Name() == name && strings.Contains(attributes, "messaging.message.id="+m.ID()) && strings.Contains(attributes, server)

@@ -54,3 +54,25 @@ func TestReloadIsTheProcessSpanOfItsMessage(t *testing.T) {
 		}
 	})
 }
+
+func TestReloaderCountsMessagesAsConsumed(t *testing.T) {
+	onBus(t, func(t *testing.T, b busTest) {
+		_, err := broadcast.NewReloader(t.Context(), b.bus, broadcast.ReloaderOptions[int]{
+			Topic: "settings", Poll: 10 * time.Second,
+			Load: func(context.Context) (int, error) { return 0, nil },
+		})
+		check(t, err)
+		published := 0
+		for _, burst := range []int{0, 1, 5} { // the messages of a burst share reloads
+			for range burst {
+				check(t, b.bus.Publish(t.Context(), broadcast.Message{Topic: "settings"}))
+			}
+			published += burst
+			time.Sleep(time.Minute)
+			consumed := max(b.value("messaging.client.consumed.messages", "messaging.destination.name=settings"), 0)
+			if consumed != float64(published) {
+				t.Errorf("%v messages count as consumed, want %d", consumed, published)
+			}
+		}
+	})
+}
