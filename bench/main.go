@@ -4,6 +4,7 @@
 //
 //	go run . [-only hit,miss] [-rounds 21] [-write]
 //	go run . -only scale -cells B,100,keys,aside
+//	go run . -only service -cells nearcache,steady -profiles profiles
 //	go run . -only build -cells cache,sturdyc
 package main
 
@@ -41,6 +42,7 @@ func figures(measure measurement[[]row]) measurement[report] {
 var suites = []suite{
 	{"writes", structWrites},
 	{"strings", stringWrites},
+	{"service", guideService},
 	{"hit", figures(hits)},
 	{"features", figures(features)},
 	{"derived", figures(derivedHits)},
@@ -82,7 +84,7 @@ func main() {
 	switch cell := os.Getenv(cellVariable); {
 	case cell != "":
 		err = serveFleet(ctx, cell)
-	case os.Getenv(writesVariable) != "" || os.Getenv(readsVariable) != "":
+	case os.Getenv(writesVariable) != "" || os.Getenv(readsVariable) != "" || os.Getenv(shopVariable) != "":
 		err = serveTurns(ctx)
 	default:
 		err = run(ctx, *only, *rounds, *write)
@@ -98,8 +100,8 @@ func run(ctx context.Context, only string, rounds int, write bool) error {
 	if err != nil {
 		return err
 	}
-	if write && (*cellsFlag != "" || *baselineFlag != "") {
-		return errors.New("-write records whole suites of this build: leave out -cells and -baseline")
+	if write && (*cellsFlag != "" || *baselineFlag != "" || *profilesFlag != "") {
+		return errors.New("-write records whole suites of this build: leave out -cells, -baseline and -profiles")
 	}
 	if _, err := os.Stat(resultsFile); write && err != nil {
 		return fmt.Errorf("-write must run in the directory bench: %w", err)

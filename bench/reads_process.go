@@ -15,8 +15,11 @@ import (
 const readsVariable = "NEARCACHE_BENCH_READS"
 
 // serveTurns is the main function of a process that takes turns with another build. scripts/bench-against copies this
-// file, writes_process.go and process.go into older commits.
+// file, shop*.go, writes_process.go and process.go into older commits.
 func serveTurns(ctx context.Context) error {
+	if library := os.Getenv(shopVariable); library != "" {
+		return serveShop(ctx, library)
+	}
 	if os.Getenv(readsVariable) != "" {
 		return serveReads(ctx)
 	}

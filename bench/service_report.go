@@ -1,0 +1,87 @@
+package main
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
+)
+
+var serviceIntro = fmt.Sprintf("Redis is %v away, and a value has 2 KB of JSON, which the other libraries decode at every read.\n"+
+	"A cold start sends batches of %d to a new node for %v. [The method](README.md#the-guides-service) defines the columns.",
+	shopRoundTrip, batchSize, coldRun)
+
+// shopResults are the rounds of one cell in one scenario.
+type shopResults []shopResult
+
+func (all shopResults) rate() float64 { return median(lists.Map(all, shopResult.rate)) }
+
+// summary has the sums of the counts, the medians of the latencies, and the longest warm-up.
+func (all shopResults) summary() (sum shopResult) {
+	var p50, p99 measure.Samples
+	for _, r := range all {
+		sum.Requests += r.Requests
+		sum.Writes += r.Writes
+		sum.Failures += r.Failures
+		sum.Commands += r.Commands
+		sum.Queries += r.Queries
+		sum.Allocations += r.Allocations
+		sum.WarmUp = max(sum.WarmUp, r.WarmUp)
+		p50, p99 = append(p50, r.P50), append(p99, r.P99)
+	}
+	sum.P50, sum.P99 = measure.Round(p50.Median()), measure.Round(p99.Median())
+	return sum
+}
+
+func (r shopResult) commandsPerThousand() string {
+	return measure.Grouped(1000 * r.Commands / r.Requests)
+}
+
+func (s steadyScenario) addTo(r *report, cells []shopCell, results []shopResults) {
+	t := table{{
+		s.String(), "requests/s", "nearcache ÷ this", "p50", "p99",
+		"commands/1,000 requests", "queries/write", "allocations/request",
+	}}
+	own := results[0].rate()
+	for i, c := range cells {
+		rate, sum := results[i].rate(), results[i].summary()
+		t = append(t, []string{
+			c.name, measure.Grouped(rate), fmt.Sprintf("%.2f×", own/rate), sum.P50.String(), sum.P99.String(),
+			sum.commandsPerThousand(),
+			fmt.Sprintf("%.1f", sum.Queries/sum.Writes), fmt.Sprintf("%.1f", sum.Allocations/sum.Requests),
+		})
+		if c.name == asideName {
+			what := fmt.Sprintf("requests per second against %s, %v", c.name, s)
+			note := fmt.Sprintf(" (%s to %s)", measure.Grouped(own), measure.Grouped(rate))
+			r.rows = append(r.rows, atLeast(what, own/rate, s.lead, note))
+		}
+	}
+	r.details = append(r.details, t)
+}
+
+func (s coldScenario) addTo(r *report, cells []shopCell, results []shopResults) {
+	title := fmt.Sprintf("cold start at %s batches/s", measure.Grouped(float64(s.rate)))
+	inTime := fmt.Sprint("warm within ", warmUpTarget)
+	t := table{{title, inTime, "longest warm-up", "failed", "p50", "p99", "commands/1,000 requests", "queries/run"}}
+	for i, c := range cells {
+		sum, runs := results[i].summary(), len(results[i])
+		warmRuns := len(lists.Filter(results[i], func(run shopResult) bool { return run.WarmUp <= warmUpTarget }))
+		warm := fmt.Sprintf("%d of %d runs", warmRuns, runs)
+		t = append(t, []string{
+			c.name, warm, warmUpText(sum.WarmUp), fmt.Sprintf("%.1f %%", 100*sum.Failures/sum.Requests),
+			sum.P50.String(), sum.P99.String(), sum.commandsPerThousand(), measure.Grouped(sum.Queries / float64(runs)),
+		})
+		if i == 0 {
+			r.rows = append(r.rows, row{title + ", " + inTime, warm, "all", warmRuns == runs})
+		}
+	}
+	r.details = append(r.details, t)
+}
+
+func warmUpText(warmUp time.Duration) string {
+	if warmUp >= coldRun {
+		return fmt.Sprint("over ", coldRun)
+	}
+	return warmUp.String()
+}

@@ -1,0 +1,133 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"runtime/pprof"
+	"slices"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+)
+
+// shopVariable is the environment variable that makes this program call serveShop. Its value is a library's id.
+const shopVariable = "NEARCACHE_BENCH_SHOP"
+
+const shopRoundTrip = time.Millisecond
+
+// A shopLibrary is a contender of the suite service.
+type shopLibrary struct {
+	id, name string
+	open     func(context.Context, *shop) (shopNode, error)
+	fastJSON bool // goccy/go-json replaces encoding/json
+}
+
+// shopLibraries begins with nearcache, with which the others are compared.
+var shopLibraries = []shopLibrary{
+	{"nearcache", "nearcache", openNearShop, false},
+	{"aside", asideName, openAsideShop, false},
+	{"plain", plainName, openPlainShop, false},
+	{"nearcache-goccy", "nearcache with goccy/go-json", openNearShop, true},
+	{"aside-goccy", asideName + " with goccy/go-json", openAsideShop, true},
+	{"plain-goccy", plainName + " with goccy/go-json", openPlainShop, true},
+}
+
+// A shop is one library with its own Redis and database.
+type shop struct {
+	library shopLibrary
+	server  *redistest.Server
+	network network
+	db      shopDatabase
+
+	nodes    []shopNode
+	requests []shopRequest // of the steady rounds
+}
+
+func (s *shop) redis() rueidis.ClientOption {
+	return deployment{server: s.server, network: &s.network}.rueidis()
+}
+
+func (s *shop) addNode(ctx context.Context) (shopNode, error) {
+	node, err := s.library.open(ctx, s)
+	if err == nil {
+		s.nodes = append(s.nodes, node)
+	}
+	return node, err
+}
+
+func (s *shop) closeNodes() {
+	for _, node := range s.nodes {
+		node.close()
+	}
+	s.nodes = nil
+}
+
+// A shopTurn asks for a cold start if it has a Rate, and otherwise for a steady round.
+type shopTurn struct {
+	Writes  float64 // the share of the requests
+	Rate    int     // requests a second
+	Profile string  // the file for a CPU profile, or ""
+}
+
+// A shopResult is what one turn has measured.
+type shopResult struct {
+	Requests, Writes, Failures     float64
+	Commands, Queries, Allocations float64
+	Took, P50, P99                 time.Duration
+	WarmUp                         time.Duration // of a cold start: see warmUpTime
+}
+
+func (r shopResult) rate() float64 { return r.Requests / r.Took.Seconds() }
+
+// serveShop runs the turns of one library.
+func serveShop(ctx context.Context, id string) error {
+	i := slices.IndexFunc(shopLibraries, func(l shopLibrary) bool { return l.id == id })
+	if i < 0 {
+		return fmt.Errorf("%s: there is no library %q", shopVariable, id)
+	}
+	server, err := redistest.Run(ctx, redistest.Config{})
+	if err != nil {
+		return err
+	}
+	defer server.Close()
+	s := &shop{library: shopLibraries[i], server: server}
+	defer s.closeNodes()
+	s.network.delay.Store(int64(shopRoundTrip))
+	return serveRounds(func(turn shopTurn) (shopResult, error) {
+		if turn.Rate > 0 {
+			return s.coldStart(ctx, turn)
+		}
+		return s.steadyRound(ctx, turn)
+	})
+}
+
+// observe calls send, and adds the cost of its requests to its result.
+func (s *shop) observe(ctx context.Context, profile string, send func() (shopResult, error)) (r shopResult, err error) {
+	if profile != "" {
+		file, err := os.Create(profile)
+		if err != nil {
+			return r, err
+		}
+		defer file.Close()
+		if err := pprof.StartCPUProfile(file); err != nil {
+			return r, err
+		}
+		defer pprof.StopCPUProfile()
+	}
+	var before, after runtime.MemStats
+	commandsBefore, _, beforeErr := countsOf(ctx, s.server)
+	s.db.queries.Store(0)
+	runtime.ReadMemStats(&before)
+	r, err = send()
+	runtime.ReadMemStats(&after)
+	commandsAfter, _, afterErr := countsOf(ctx, s.server)
+	r.Commands = float64(commandsAfter - commandsBefore)
+	r.Queries = float64(s.db.queries.Load())
+	r.Allocations = float64(after.Mallocs - before.Mallocs)
+	return r, errors.Join(beforeErr, err, afterErr)
+}
