@@ -22,17 +22,17 @@ import (
 	"github.com/go-nearcache/nearcache/source/postgres"
 )
 
-// format1 is the schema of a33135f, unchanged.
+// format1 is the first published schema, unchanged.
 //
 //go:embed testdata/format1.sql
 var format1 string
 
-// format2 is the schema of 462ac50, unchanged.
+// format2 is the second published schema, unchanged.
 //
 //go:embed testdata/format2.sql
 var format2 string
 
-// format3 is the schema of 63f28d4c, unchanged.
+// format3 is the third published schema, unchanged.
 //
 //go:embed testdata/format3.sql
 var format3 string
@@ -43,7 +43,7 @@ func format1Database(t testing.TB) *pgxpool.Pool {
 	return pool
 }
 
-// A format1Outbox takes rows with the query of a33135f's relay.
+// A format1Outbox takes rows with the query of format 1's relay.
 type format1Outbox struct{ pool *pgxpool.Pool }
 
 func (o format1Outbox) Take(ctx context.Context, limit int, deliver func(context.Context, []source.Change) []source.Change) (taken, delivered int, err error) {
@@ -63,7 +63,7 @@ func (format1Outbox) Wait(ctx context.Context) error {
 	return background.Pause(ctx, 20*time.Millisecond)
 }
 
-// listenAsFormat1 takes the advisory lock of a33135f's listening relay.
+// listenAsFormat1 takes the advisory lock of format 1's listening relay.
 func listenAsFormat1(t *testing.T, pool *pgxpool.Pool) *pgx.Conn {
 	conn, err := pgx.ConnectConfig(t.Context(), pool.Config().ConnConfig)
 	check(t, err)
@@ -173,7 +173,7 @@ func TestOldRelayTakesOnlyWhatItUnderstands(t *testing.T) {
 	takes(`TRUNCATE users`)
 }
 
-// takeAsFormat2 delivers one batch with the functions that the relay of 462ac50 calls, and returns the claimed keys.
+// takeAsFormat2 delivers one batch with the functions that the relay of format 2 calls, and returns the claimed keys.
 func takeAsFormat2(t *testing.T, pool *pgxpool.Pool, held []int64) []string {
 	return value[[]string](t, pool, `WITH batch AS (
 			SELECT array_agg(key) FILTER (WHERE is_claimed AND NOT prefix) AS delivered, array_agg(key) AS keys, array_agg(prefix) AS prefixes, array_agg(announced) AS times,
@@ -182,10 +182,10 @@ func takeAsFormat2(t *testing.T, pool *pgxpool.Pool, held []int64) []string {
 		SELECT delivered FROM batch, nearcache.relay_settle($1, keys, prefixes, times, claims, outcomes)`, held)
 }
 
-// Undelivered changes wait in every table that the release has, and one transaction stays open during the upgrade.
+// Undelivered changes wait in every table that the format has, and one transaction stays open during the upgrade.
 func TestUpgradeLosesNoUndeliveredChange(t *testing.T) {
-	for release, schema := range map[string]string{"a33135f": format1, "462ac50": format2, "63f28d4c": format3} {
-		t.Run(release, func(t *testing.T) {
+	for format, schema := range map[string]string{"format 1": format1, "format 2": format2, "format 3": format3} {
+		t.Run(format, func(t *testing.T) {
 			w := world{t, emptyDatabase(t), redistest.Start(t, redistest.Config{})}
 			installer, asInstaller := newRole(t, w.pool, "installer") // a superuser upgrades
 			run(t, w.pool, `GRANT CREATE ON DATABASE `+w.pool.Config().ConnConfig.Database+` TO `+installer)
@@ -227,7 +227,7 @@ func TestUpgradeLosesNoUndeliveredChange(t *testing.T) {
 	}
 }
 
-// Without any new relay, one of 462ac50 still gets the unclaimed changes of its claims, and still expires the others.
+// Without any new relay, one of format 2 still gets the unclaimed changes of its claims, and still expires the others.
 func TestFormat2RelayAloneOnTheNewSchema(t *testing.T) {
 	pool := database(t)
 	park(t, pool, "cart:", 2500, "1 minute")
@@ -254,8 +254,8 @@ func TestFormat2RelayAloneOnTheNewSchema(t *testing.T) {
 
 // A relay keeps to its claims before the migration has run, and goes on when an old node's Install has replaced functions.
 func TestRelayBeforeAndAfterTheMigration(t *testing.T) {
-	for release, schema := range map[string]string{"462ac50": format2, "63f28d4c": format3} {
-		t.Run(release, func(t *testing.T) { relayThroughMigration(t, schema) })
+	for format, schema := range map[string]string{"format 2": format2, "format 3": format3} {
+		t.Run(format, func(t *testing.T) { relayThroughMigration(t, schema) })
 	}
 }
 
@@ -317,7 +317,7 @@ func TestBusyTableIsConvertedLater(t *testing.T) {
 	installUntilConverted(t, w.pool)
 }
 
-// The relay of 63f28d4c takes and sweeps with these functions. A new relay finishes what it leaves.
+// The relay of format 3 takes and sweeps with these functions. A new relay finishes what it leaves.
 func TestFormat3RelayBesideANewOne(t *testing.T) {
 	pool := emptyDatabase(t)
 	run(t, pool, format3+usersTable+`; `+watchUsers+`; INSERT INTO users SELECT generate_series(1, 600)`)
@@ -342,8 +342,8 @@ func TestFormat3RelayBesideANewOne(t *testing.T) {
 
 // Install succeeds while a transaction holds the outbox. A later run adds the column, and an old node's Install keeps it.
 func TestBusyOutboxIsUpgradedLater(t *testing.T) {
-	for release, schema := range map[string]string{"a33135f": format1, "462ac50": format2, "63f28d4c": format3} {
-		t.Run(release, func(t *testing.T) {
+	for format, schema := range map[string]string{"format 1": format1, "format 2": format2, "format 3": format3} {
+		t.Run(format, func(t *testing.T) {
 			const products = 1200
 			const files = `SELECT pg_relation_filenode('nearcache.outbox') || ' ' || pg_relation_filenode('nearcache.unclaimed')`
 			pool := emptyDatabase(t)
