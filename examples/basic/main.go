@@ -42,14 +42,27 @@ func main() {
 	users, err := nearcache.New(client, nearcache.Config[user]{Name: "users", Prefix: "basic:user:", Load: loadUser})
 	check(err)
 
-	fmt.Println(users.Get(ctx, "42")) // from the database
-	fmt.Println(users.Get(ctx, "42")) // from the cache
+	readUntilHit(ctx, users, "42")
 
 	database["42"] = user{"Ada", "Turin"} // commit first,
 	check(users.Delete(ctx, "42"))        // then invalidate on every node
-	fmt.Println(users.Get(ctx, "42"))
+	readUntilHit(ctx, users, "42")
 
 	check(users.Delete(ctx, "42")) // the next run starts with an empty cache
+}
+
+// readUntilHit prints where the answers come from. The first read loads the user, and stores it in Redis. The next one
+// copies it into this process's L1, which can take a second try. Later reads use no network.
+func readUntilHit(ctx context.Context, users *nearcache.Cache[user], id string) {
+	var last nearcache.Source
+	for last != nearcache.FromL1 {
+		item, err := users.GetItem(ctx, id) // Get returns only the value
+		check(err)
+		if item.Source != last {
+			fmt.Println(item.Value, "from", item.Source)
+		}
+		last = item.Source
+	}
 }
 
 func redisURL() string {

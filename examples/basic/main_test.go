@@ -28,8 +28,11 @@ func Example() {
 	main()
 	// Output:
 	// query for user 42
-	// {Ada London} <nil>
-	// {Ada London} <nil>
+	// {Ada London} from own-load
+	// {Ada London} from redis
+	// {Ada London} from l1
 	// query for user 42
-	// {Ada Turin} <nil>
+	// {Ada Turin} from own-load
+	// {Ada Turin} from redis
+	// {Ada Turin} from l1
 }

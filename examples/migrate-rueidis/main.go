@@ -52,9 +52,7 @@ func run(ctx context.Context, address string, out io.Writer) (err error) {
 	}
 	defer admin.Close()
 	defer func() {
-		for _, key := range []string{"JFK", "text"} {
-			err = errors.Join(err, admin.Do(context.WithoutCancel(ctx), admin.B().Del().Key(prefix+key).Build()).Error())
-		}
+		err = errors.Join(err, admin.Do(context.WithoutCancel(ctx), admin.B().Del().Key(prefix+"JFK").Build()).Error())
 	}()
 
 	fmt.Fprintf(out, "one service, two clients, Redis at %v\n", server.Redis.InitAddress[0])
@@ -108,18 +106,6 @@ func try(ctx context.Context, option rueidis.ClientOption, connect func(rueidis.
 		return nil, err
 	}
 	r.add("a hit, with the building of its command", "%v", median)
-
-	if err := admin.Do(ctx, admin.B().Set().Key(prefix+"text").Value("abcdefghijklmnopqrstuvwxyz").Build()).Error(); err != nil {
-		return nil, err
-	}
-	if _, err := s.part(ctx, "text", 1, 23); err != nil {
-		return nil, err
-	}
-	part, err := s.part(ctx, "text", 12, 3)
-	if err != nil {
-		return nil, err
-	}
-	r.add(`GETRANGE 12 3, which is empty, after GETRANGE 1 23`, "%q", part)
 
 	stale, err := writeAndRead(ctx, s)
 	if err != nil {

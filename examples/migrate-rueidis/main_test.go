@@ -19,7 +19,6 @@ func TestRun(t *testing.T) {
 	}
 	for _, row := range []string{
 		`(?m)^a hit,.* \d.*s +\d.*s$`,
-		`(?m)^GETRANGE .* ""$`,
 		`(?m)^reads after an own write .* 0$`,
 		`(?m)^an old value, .* for \d[.\d]*m?s$`,
 	} {

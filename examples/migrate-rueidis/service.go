@@ -24,8 +24,3 @@ func (s *service) name(ctx context.Context, code string) (name string, hit bool,
 func (s *service) rename(ctx context.Context, code, name string) error {
 	return s.redis.Do(ctx, s.redis.B().Hset().Key(prefix+code).FieldValue().FieldValue("name", name).Build()).Error()
 }
-
-// part reads a part of a text.
-func (s *service) part(ctx context.Context, key string, start, end int64) (string, error) {
-	return s.redis.DoCache(ctx, s.redis.B().Getrange().Key(prefix+key).Start(start).End(end).Cache(), time.Hour).ToString()
-}
