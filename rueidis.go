@@ -66,8 +66,8 @@ const rueidisName = "rueidis"
 // command. [NewRueidis] lists the differences.
 //
 // Blocking commands, subscriptions, Dedicated, streams and Nodes work as in rueidis, and outlast a stall of Redis. A
-// message handler may read through the client. Close also closes this client, and later calls fail with
-// rueidis.ErrClosing.
+// message handler may read through the client, except on a cluster or with Sentinel: there, as in rueidis, that can
+// hang in a burst of messages. Close also closes this client, and later calls fail with rueidis.ErrClosing.
 //
 // The error is ErrNoRedis on a client without Redis, and ErrNoTracking with RequireBus or RequireKeyTracking.
 // Rueidis also fails if the client has a cache named "rueidis".
