@@ -150,7 +150,7 @@ func (i *instruments) create(meter metric.Meter) error {
 	i.undelivered = m.observableUpDownCounter("nearcache.undelivered.count", "{invalidation}",
 		"Pending invalidations, which Redis has not accepted yet: other nodes may read stale values.")
 	i.undeliveredAge = m.observableGauge("nearcache.undelivered.age", "s",
-		"Age of the oldest pending invalidation.")
+		"Time since the queue of pending invalidations was last empty.")
 	i.lost = m.observableCounter("nearcache.undelivered.lost", "{invalidation}",
 		"Invalidations that were dropped because too many were pending.")
 	i.repeated = m.observableCounter("nearcache.undelivered.repeated", "{invalidation}",

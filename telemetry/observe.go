@@ -141,7 +141,7 @@ type Refusal struct {
 // Undelivered describes the pending invalidations: those that Redis has not accepted yet, and that the client retries.
 type Undelivered struct {
 	Waiting int64         // nearcache.undelivered.count
-	Age     time.Duration // nearcache.undelivered.age: of the oldest pending invalidation, or 0
+	Age     time.Duration // nearcache.undelivered.age: since the queue was last empty, or 0
 	Lost    int64         // nearcache.undelivered.lost: dropped because too many were pending
 
 	Repeated int64 // nearcache.undelivered.repeated: acknowledged, and queued again after a failover or a restart

@@ -266,6 +266,8 @@ groups:
             The log says why, under "nearcache: invalidations are pending". "deadline exceeded", "i/o timeout": Redis answers reads and holds writes
             back. INFO commandstats has client|pause if somebody has paused them, as a failover by hand does; CLIENT UNPAUSE ends that. The invalidations are
             delivered as soon as Redis takes them: do not end the process before.
+            If the log has no such line and nearcache_undelivered_count stays small, second deletions keep the queue busy, and
+            Redis accepts them. Find out why so many invalidations get a context that has ended.
 
       - alert: NearcacheInvalidationsPileUp
         expr: >-
