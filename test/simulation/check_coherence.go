@@ -189,15 +189,26 @@ func checkOwnWrites(h *history, r *read) string {
 	return overwrittenBy(h.missed(r, func(w *write) bool { return w.node == r.node && w.binding.before(r.began) }))
 }
 
-// checkMonotonic covers reads without options on one node. They also follow reads with Fresh or MaxStaleness. While Redis is away a loader may show a commit whose invalidation is still to come, so with
-// a source the check needs a period in which only pushes were late.
+// checkMonotonic covers reads without options on one node. They also follow reads with Fresh or MaxStaleness.
+//
+// While Redis is away or full, a loader may show a commit whose invalidation is still to come. So after such a fault,
+// an earlier read counts only if its write was acknowledged before it began. Other disturbances end the check of a
+// cache with a source, unless they only delay pushes.
 func checkMonotonic(h *history, r *read) string {
 	counts := func(r *read) bool { return r.ordinary() && r.err == nil && !h.mayBeStale(r) }
-	harmful := lists.Filter(disturbances, func(do action) bool { return do != delayPushes && do != lagBus && do != freezeLink })
-	if !counts(r) || len(h.items[r.item].writes) == 1 || h.sourced() && h.affected(everyNode, 0, r.ended.at, harmful...) {
+	follows := func(events []action) bool { return h.sourced() && h.affected(everyNode, 0, r.ended.at, events...) }
+	outages := []action{cut, fillRedis, refusal}
+	covered := with(outages, delayPushes, lagBus, freezeLink)
+	harmful := lists.Filter(disturbances, func(do action) bool { return !slices.Contains(covered, do) })
+	if !counts(r) || len(h.items[r.item].writes) == 1 || follows(harmful) || h.sourced() && h.mayBeKept(r) {
 		return ""
 	}
+	afterOutage := follows(outages)
 	return h.goesBack(r, h.items[r.item].reads, func(earlier *read) bool {
+		unacknowledged := func(w *write) bool { return !w.acked.before(earlier.began) }
+		if afterOutage && slices.ContainsFunc(h.origins(earlier), unacknowledged) {
+			return false
+		}
 		outdates := !h.redis && earlier.bound == fresh && earlier.stores() && earlier.err == nil // its answer evicts the entry in L1
 		hasOwnBound := earlier.strict() && earlier.bypassed == 0 && earlier.within == nil && earlier.err == nil
 		return counts(earlier) || outdates || hasOwnBound || earlier.reader() == mirrorReader && earlier.strict() && earlier.err == nil
