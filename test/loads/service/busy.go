@@ -18,6 +18,7 @@ func (d dice) taggedLists() Service {
 	pages := d.count(2, 4)
 	s := d.updated(pages)
 	s.ListPages = pages
+	s.Source.Capacity++ // the advised MaxConcurrentLoads keeps one connection from loads
 	s.Event.Kind = oneOf(d, LockedSource, RedisOutage)
 	return s
 }
