@@ -2,6 +2,7 @@ package goredis
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,11 +35,9 @@ func attachCluster(cluster *redis.ClusterClient, cache adapter.Cache, closed *at
 	h.identity.setVerified(true)
 	cluster.OnNewNode(nodes.hookNode)
 	cluster.AddHook(h)
-	if mayHaveNodes(cluster) { // hook the nodes now, because Subscribe may dial one before the first miss
-		ctx, cancel := context.WithTimeout(context.Background(), listingTimeout)
-		defer cancel()
-		reachesRedis(ctx, nodes.hookExisting)
-	}
+	ctx, cancel := context.WithTimeout(context.Background(), listingTimeout)
+	defer cancel()
+	reachesRedis(ctx, nodes.hookExisting) // now, because Subscribe may dial a node before the first miss
 	return h
 }
 
@@ -54,9 +53,7 @@ func (n *clusterNodes) hookNode(node *redis.Client) {
 	node.AddHook(newHook(n.cache, n.closed, target{nodes: n, node: node}))
 }
 
-// hookExisting adds hooks to the nodes that existed before Attach. Call it only after the client has been used. Listing
-// the nodes of an unused client creates them, so an OnNewNode callback that the program registers later would miss
-// them.
+// hookExisting adds hooks to the nodes that existed before Attach. After a success, it does nothing.
 func (n *clusterNodes) hookExisting(ctx context.Context) error {
 	if n.listed.Load() {
 		return nil
@@ -65,11 +62,7 @@ func (n *clusterNodes) hookExisting(ctx context.Context) error {
 	if !isFirst {
 		return nil
 	}
-	err := n.cluster.ForEachShard(ctx, func(_ context.Context, node *redis.Client) error {
-		n.hookNode(node)
-		return nil
-	})
-	if err != nil {
+	if err := forEachNode(ctx, n.cluster, n.hookNode); err != nil {
 		n.listed.Store(false)
 		return err
 	}
@@ -77,6 +70,30 @@ func (n *clusterNodes) hookExisting(ctx context.Context) error {
 	defer n.mu.Unlock()
 	n.hooked = nil
 	return nil
+}
+
+// forEachNode calls do for the client of each node. It asks Redis only with an unknown version of go-redis.
+func forEachNode(ctx context.Context, cluster *redis.ClusterClient, do func(*redis.Client)) error {
+	if !knowsNodeTable() {
+		return cluster.ForEachShard(ctx, func(_ context.Context, node *redis.Client) error {
+			do(node)
+			return nil
+		})
+	}
+	for _, node := range existingNodes(cluster) {
+		do(node)
+	}
+	return nil
+}
+
+// hasAddress reports whether the cluster announces a node under an address. go-redis does not record the announced
+// address of the nodes in ClusterOptions.Addrs. n is nil for a hook from NewHook.
+func (n *clusterNodes) hasAddress(node *redis.Client, announced string) bool {
+	dialed := node.Options().Addr
+	if dialed == announced || node.NodeAddress() == announced {
+		return true
+	}
+	return n != nil && slices.Contains(n.cluster.Options().Addrs, dialed) && standsForLoopback(dialed, announced)
 }
 
 // reloadSlots makes go-redis reload its slot map in the background, after a failed dial. By itself, go-redis reloads

@@ -181,7 +181,7 @@ func (x *exchange) reachedTrackedNode(r missedRead) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	node, tracked := x.sentTo[r.cmd], r.misses.Address()
-	isTracked := node != nil && (node.Options().Addr == tracked || node.NodeAddress() == tracked)
+	isTracked := node != nil && x.nodes.hasAddress(node, tracked)
 	wentElsewhere := func(question redis.Cmder) bool { return x.sentTo[question] != node }
 	return isTracked && !slices.ContainsFunc(r.questions, wentElsewhere)
 }

@@ -28,7 +28,7 @@ func MistakeFullDuplex(t *testing.T)   { imitate(t, &autoPipelineTypes, []string
 func ForgetContexts(t *testing.T)      { imitate(t, &contextField, "renamed") }
 func ForgetSubscriptions(t *testing.T) { imitate(t, &subscriptionType, "(*Renamed).") }
 func ForgetPipelinePool(t *testing.T)  { imitate(t, &pipelinePoolEntry, "Renamed") }
-func ForgetSlotMap(t *testing.T)       { imitate(t, &slotMapPath, []string{"renamed"}) }
+func ForgetNodeTable(t *testing.T)     { imitate(t, &nodeTableField, "renamed") }
 
 // FailedChecks runs the self-test.
 func FailedChecks() []string { return selfTest().consequences }

@@ -98,7 +98,7 @@ func Options(rdb redis.UniversalClient) (nearcache.Options, error) {
 func optionsOfNodes(cluster *redis.ClusterClient, o *redis.Options) nearcache.Options {
 	option := connectLike(o)
 	option.InitAddress = slices.Clone(cluster.Options().Addrs)
-	option.DialCtxFn = dialWith(o.Dialer, "tcp", "")
+	option.DialCtxFn = dialWith(replaceLoopback(o.Dialer, option.InitAddress), "tcp", "")
 	return nearcache.Options{Redis: option}
 }
 

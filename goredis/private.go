@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"unsafe"
 
@@ -19,7 +20,7 @@ import (
 //	which functions send automatic pipelines      the reads of an AutoPipeliner go to Redis
 //	where a command keeps its context             the reads of all pipelines go to Redis
 //	which functions dial for a subscription       all connections are scanned for messages
-//	where a cluster client keeps its slot map     Attach makes the client create its nodes
+//	where a cluster client keeps its nodes        Attach creates the nodes, and misses those outside the slot map
 //	which method tries the pipeline pool          fills use that pool, and may wait for its dials
 
 const (
@@ -34,7 +35,7 @@ var (
 	contextField      = "ctx"
 	subscriptionType  = "(*PubSub)."
 	pipelinePoolEntry = "TryGet"
-	slotMapPath       = []string{"state", "state"}
+	nodeTableField    = "nodes"
 )
 
 // internals is what the self-test has found out about go-redis. With the zero value, L1 answers nothing.
@@ -186,37 +187,35 @@ func refusesPipeline(err error) bool {
 	return err != nil && strings.HasPrefix(err.Error(), "redis: cannot pipeline command ")
 }
 
-// knowsSlotMap reports whether this version of go-redis has the private fields of slotMapPath, ending in an
-// atomic.Value.
-func knowsSlotMap() bool {
-	at := reflect.TypeFor[*redis.ClusterClient]()
-	for _, name := range slotMapPath {
-		if at.Kind() != reflect.Pointer || at.Elem().Kind() != reflect.Struct {
-			return false
-		}
-		field, found := at.Elem().FieldByName(name)
-		if !found {
-			return false
-		}
-		at = field.Type
+// fieldType returns the type of a field of the struct that a pointer type leads to, or nil if there is none.
+func fieldType(pointer reflect.Type, name string) reflect.Type {
+	if pointer == nil || pointer.Kind() != reflect.Pointer || pointer.Elem().Kind() != reflect.Struct {
+		return nil
 	}
-	return at == reflect.TypeFor[atomic.Value]()
+	field, _ := pointer.Elem().FieldByName(name)
+	return field.Type
 }
 
-// mayHaveNodes reports false for a cluster client that has not loaded its slot map. It reads a private field, because
-// every public method would load the map, and so create the nodes.
-func mayHaveNodes(cluster *redis.ClusterClient) bool {
-	if !knowsSlotMap() {
-		return true
+// knowsNodeTable reports whether this version of go-redis has the private fields that existingNodes reads.
+func knowsNodeTable() bool {
+	table := fieldType(reflect.TypeFor[*redis.ClusterClient](), nodeTableField)
+	nodes := fieldType(table, "nodes")
+	return fieldType(table, "mu") == reflect.TypeFor[sync.RWMutex]() &&
+		nodes != nil && nodes.Kind() == reflect.Map &&
+		fieldType(nodes.Elem(), "Client") == reflect.TypeFor[*redis.Client]()
+}
+
+// existingNodes returns the clients that a cluster client has created for its nodes. It requires knowsNodeTable.
+// The public methods create nodes, and omit those outside the slot map, such as a replica that is down.
+func existingNodes(cluster *redis.ClusterClient) (clients []*redis.Client) {
+	table := reflect.ValueOf(cluster).Elem().FieldByName(nodeTableField).Elem()
+	mu := (*sync.RWMutex)(table.FieldByName("mu").Addr().UnsafePointer())
+	mu.RLock()
+	defer mu.RUnlock()
+	for _, node := range table.FieldByName("nodes").Seq2() {
+		clients = append(clients, (*redis.Client)(node.Elem().FieldByName("Client").UnsafePointer()))
 	}
-	at := reflect.ValueOf(cluster)
-	for _, name := range slotMapPath {
-		if at.IsNil() {
-			return true
-		}
-		at = at.Elem().FieldByName(name)
-	}
-	return (*atomic.Value)(at.Addr().UnsafePointer()).Load() != nil
+	return clients
 }
 
 // noContext is the offset that stands for a command type without a context field.

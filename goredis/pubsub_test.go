@@ -64,8 +64,8 @@ func TestReadAfterAMessage(t *testing.T) {
 			goredis.ForgetSubscriptions(t)
 			return single(t)
 		},
-		"version with an unknown slot map": func(t *testing.T) redis.UniversalClient {
-			goredis.ForgetSlotMap(t)
+		"version with an unknown node table": func(t *testing.T) redis.UniversalClient {
+			goredis.ForgetNodeTable(t)
 			return used(t)
 		},
 	} {

@@ -74,8 +74,8 @@ func selfTest() *selfTestResult {
 	if !found.knowsSubscriptions {
 		consequences = append(consequences, "all connections are scanned for Pub/Sub messages")
 	}
-	if !knowsSlotMap() {
-		consequences = append(consequences, "OnNewNode of a cluster client must be called before Attach")
+	if !knowsNodeTable() {
+		consequences = append(consequences, "a cluster client must be attached after OnNewNode, and before its first command")
 	}
 	if !found.knowsPipelinePool {
 		consequences = append(consequences, "a miss may wait for a new connection of the pipeline pool")

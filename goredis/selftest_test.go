@@ -40,7 +40,7 @@ func TestUnknownVersion(t *testing.T) {
 		"AutoPipeliner": {goredis.ForgetAutoPipelines, "old", "old", "new"},
 		"subscriptions": {goredis.ForgetSubscriptions, "old", "old", "old"},
 		"pipeline pool": {goredis.ForgetPipelinePool, "old", "old", "old"},
-		"slot map":      {goredis.ForgetSlotMap, "old", "old", "old"},
+		"node table":    {goredis.ForgetNodeTable, "old", "old", "old"},
 		"FullDuplex":    {goredis.MistakeFullDuplex, "old", "old", "new"},
 	} {
 		wants := map[string]string{"Process": test.command, "pipeline": test.pipeline, "AutoPipeline": test.autoPipe}

@@ -3,9 +3,11 @@ package goredis_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -278,5 +280,64 @@ func TestDemotedServer(t *testing.T) {
 		if slices.Equal(got, []string{"new", "[new new]", "new", "new"}) {
 			return
 		}
+	}
+}
+
+// go-redis keeps the client of a node that its slot map omits, such as a replica that is down. That client needs the
+// hook too, because OnNewNode does not report it again.
+func TestNodeOutsideTheSlotMapGetsTheHook(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	cluster := redistest.StartCluster(t, redistest.ClusterConfig{Replicas: -1})
+	spare, err := cluster.AddPrimary(ctx)
+	check(t, err)
+	rdb := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{spare.Addr()}, ReadTimeout: slow})
+	defer rdb.Close()
+	check(t, rdb.Ping(ctx).Err())
+	near := attachWith(t, rdb, patient)
+
+	slot, err := cluster.Slot(ctx, "test:k")
+	check(t, err)
+	check(t, cluster.MigrateSlot(ctx, slot, spare))
+	check(t, rdb.Set(ctx, "test:k", "v", 0).Err())
+	bounded := goredis.MaxStaleness(ctx, time.Minute) // which hits only if the node's hook has seen the miss
+	untilHit(t, near, func() { check(t, rdb.Get(bounded, "test:k").Err()) })
+}
+
+// A cluster in another container announces 127.0.0.1, but only the container's name leads to it.
+func TestClusterThatAnnouncesLoopback(t *testing.T) {
+	t.Parallel()
+	cluster := redistest.StartCluster(t, redistest.ClusterConfig{Replicas: -1})
+	_, port, _ := net.SplitHostPort(cluster.Addresses()[0])
+	for name, test := range map[string]struct {
+		hosts     []string
+		reachable string
+	}{
+		"one host":              {[]string{"container"}, "container"},
+		"a host is down":        {[]string{"absent", "container"}, "container"},
+		"a loopback host stays": {[]string{"absent", "127.0.0.1"}, "127.0.0.1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			options := &redis.ClusterOptions{ReadTimeout: slow, DialerRetries: 1}
+			for _, host := range test.hosts {
+				options.Addrs = append(options.Addrs, net.JoinHostPort(host, port))
+			}
+			options.Dialer = func(ctx context.Context, network, address string) (net.Conn, error) {
+				host, port, _ := net.SplitHostPort(address)
+				if host != test.reachable {
+					return nil, syscall.ECONNREFUSED
+				}
+				return new(net.Dialer).DialContext(ctx, network, "127.0.0.1:"+port)
+			}
+			rdb := redis.NewClusterClient(options)
+			defer rdb.Close()
+			near := attachWith(t, rdb, patient)
+			bounded := goredis.MaxStaleness(t.Context(), time.Minute) // which needs an identified node
+			for i := range 10 {
+				key := fmt.Sprint("test:", i)
+				check(t, rdb.Set(bounded, key, "v", 0).Err())
+				untilHit(t, near, func() { check(t, rdb.Get(bounded, key).Err()) })
+			}
+		})
 	}
 }
