@@ -82,7 +82,7 @@ func (r *Store) sendPending(ctx context.Context, fromReplica bool, keys ...strin
 //  3. The late DEL removes the new value.
 func (r *Store) AwaitDeletes(ctx context.Context, keys ...string) []error {
 	for !r.PendingDeletions.IsEmpty() {
-		for range deletionsAfterWrite {
+		for range 2 { // see pending.Entry.Twice
 			if failures := r.sendPending(ctx, false, keys...); failures != nil {
 				return failures
 			}
@@ -128,9 +128,9 @@ func (r *Store) deliver(ctx context.Context, due []pending.Deletion) []error {
 	if len(due) == 0 {
 		return nil
 	}
-	u := r.PendingDeletions
+	queue := r.PendingDeletions
 	found, failures := findKeys(ctx, due)
-	defer u.BeginDelete(found)()
+	defer queue.BeginDelete(found)()
 	keys, announced := make([]string, 0, len(due)), []string(nil)
 	indexes := make(map[string][]int, len(due))
 	var extra extraTombstones
@@ -139,7 +139,7 @@ func (r *Store) deliver(ctx context.Context, due []pending.Deletion) []error {
 		//  1. This call takes a snapshot of the pending deletion of k.
 		//  2. A writer delivers the same deletion, and then sets k.
 		//  3. This call deletes the new value.
-		if failures[i] != nil || len(u.Due(due[i].Name)) == 0 {
+		if failures[i] != nil || len(queue.Due(due[i].Name)) == 0 {
 			continue
 		}
 		if indexes[key] == nil {
@@ -162,12 +162,12 @@ func (r *Store) deliver(ctx context.Context, due []pending.Deletion) []error {
 	}
 	for n, err := range results {
 		if err == nil {
-			r.Repeats.Remember(keys[n], extra.queued[keys[n]].Gone, origins[n])
+			r.Remember(keys[n], extra.queued[keys[n]].Gone, origins[n])
 			r.Caches.Forget(keys[n])
 		}
 		for _, i := range indexes[keys[n]] {
 			if failures[i] = err; err == nil {
-				u.Complete(due[i], false)
+				queue.Complete(due[i], false)
 			}
 		}
 	}

@@ -12,9 +12,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// deletionsAfterWrite is 2, because the first DEL may overtake the failed write: see QueueDelete.
-const deletionsAfterWrite = 2
-
 // QueueDelete queues the deletion of a key whose write has failed, but may still reach Redis. It reports false if the
 // queue is full. The key is deleted twice, because one deletion may come too early:
 //
@@ -22,22 +19,22 @@ const deletionsAfterWrite = 2
 //  2. The queued DEL overtakes it on another connection.
 //  3. The SET arrives, and stores a value that may be outdated.
 func (r *Store) QueueDelete(key string) (queued bool) {
-	return r.enqueueDeletions(pending.Entry{Remaining: deletionsAfterWrite}, key)
+	return r.enqueueDeletions(pending.Entry{Twice: true}, key)
 }
 
 // QueueTranslated queues the deletion of an item that a node without this Redis has invalidated on the bus. find
 // returns the Redis key of a tagged item, and is nil if name is the Redis key.
 func (r *Store) QueueTranslated(name string, find pending.Finder) {
-	r.enqueueDeletions(pending.Entry{Remaining: 1, Translated: true, Find: find}, name)
+	r.enqueueDeletions(pending.Entry{Translated: true, Find: find}, name)
 }
 
 // QueueLookup queues the deletion of a tagged item, whose Redis key is not known yet. name identifies the item, and
 // find returns its Redis key at delivery. QueueLookup reports false if the queue is full.
 func (r *Store) QueueLookup(name string, find pending.Finder) (queued bool) {
-	return r.PendingDeletions.Enqueue(pending.Entry{Remaining: 1, Find: find}, name)
+	return r.PendingDeletions.Enqueue(pending.Entry{Find: find}, name)
 }
 
-// enqueueDeletions is enqueue for deletions. It adds the tombstones that the cache of each key needs.
+// enqueueDeletions queues deletions with the tombstones that the cache of each key needs.
 func (r *Store) enqueueDeletions(entry pending.Entry, keys ...string) (queued bool) {
 	byTTLs := make(map[pending.Tombstones][]string)
 	for _, key := range keys {
@@ -52,13 +49,11 @@ func (r *Store) enqueueDeletions(entry pending.Entry, keys ...string) (queued bo
 	return queued
 }
 
-// deletePending makes one attempt to send all pending deletions to Redis. progress is true if Redis accepted any.
-// blocked is set if only ACL errors remain, which a retry will not cure. failure is the last error.
-func (r *Store) deletePending(ctx context.Context) (progress bool, blocked, failure error) {
-	u := r.PendingDeletions
-	prefixes, blocked := u.ReadyPrefixes()
+// deletePending is pending.Config.Deliver for deletions. Only ACL errors count as blocked.
+func (r *Store) deletePending(ctx context.Context, pass pending.Pass) (progress bool, blocked, failure error) {
+	prefixes, blocked := pass.Prefixes()
 	down := make(map[*servers.Server]bool)
-	for batch := range u.ReadyKeys {
+	for batch := range pass.Keys {
 		batch = slices.DeleteFunc(batch, func(d pending.Deletion) bool { return down[r.Servers.Of("", d.Name)] })
 		for i, err := range r.deliver(ctx, batch) {
 			switch name := batch[i].Name; {
@@ -66,7 +61,7 @@ func (r *Store) deletePending(ctx context.Context) (progress bool, blocked, fail
 				progress = true
 			case reply.IsDenied(err):
 				blocked, failure = err, err
-				u.Deny(name)
+				pass.Deny(name)
 			case !errors.Is(err, ErrNoTags):
 				failure, down[r.Servers.Of("", name)] = err, true
 			}
@@ -76,15 +71,15 @@ func (r *Store) deletePending(ctx context.Context) (progress bool, blocked, fail
 			break
 		}
 	}
-	for prefix, version := range prefixes { // a shard that is down must not delay the prefix on the others
-		switch err := r.Scanner.EmptyPrefix(ctx, prefix, version); {
+	for _, prefix := range prefixes { // a shard that is down must not delay the prefix on the others
+		switch err := r.Scanner.EmptyPrefix(ctx, prefix); {
 		case err == nil:
 			_ = r.Swept(ctx) // a failed announcement is queued
-			u.CompletePrefix(prefix, version)
+			prefix.Complete()
 			progress = true
 		case reply.IsDenied(err):
 			blocked, failure = err, err
-			u.Deny(prefix)
+			pass.Deny(prefix.Name)
 		default:
 			return progress, nil, err
 		}

@@ -35,7 +35,7 @@ func (r repeatStore) Repeatable(key string) (string, bool) { return r.Caches.Rep
 
 // Prepare returns the deletion that repeats a key's invalidation. For gone, see Store.Delete.
 func (r repeatStore) Prepare(key string, gone time.Duration) pending.Entry {
-	entry := pending.EntryWith(gone)
+	entry := pending.NewEntry(gone)
 	entry.Tombstones = entry.Tombstones.AtLeast(r.Tombstones.neededFor(key))
 	entry.Find = r.Caches.Finder(key)
 	return entry

@@ -7,12 +7,14 @@ import (
 
 // An Entry is a key whose deletion or announcement waits in the queue.
 type Entry struct {
-	version   int       // incremented each time the key is queued again: see Complete
-	Remaining int       // how many more times to send it; 2 after a failed write: see l2.Store.QueueDelete
-	Denied    time.Time // when the ACL last denied the deletion
+	version int       // incremented each time the key is queued again: see Queue.Complete
+	Denied  time.Time // when the ACL last denied the deletion
 
 	// Tombstones are those that the deletion needed when it was queued. Its cache may be closed before the delivery.
 	Tombstones Tombstones
+
+	// Twice means that the key must be deleted twice, because a failed write may still arrive: see l2.Store.QueueDelete.
+	Twice bool
 
 	// Forgets means that the deletion comes from Forget. The deletion of a prefix cannot replace it, because that
 	// writes only the tombstones that this node's caches need.
@@ -31,9 +33,9 @@ type Entry struct {
 	Find Finder
 }
 
-// EntryWith returns a deletion to queue. For gone, see l2.Store.Delete.
-func EntryWith(gone time.Duration) Entry {
-	return Entry{Remaining: 1, Tombstones: Tombstones{Gone: gone}, Forgets: gone > 0}
+// NewEntry returns a deletion to queue. For gone, see l2.Store.Delete.
+func NewEntry(gone time.Duration) Entry {
+	return Entry{Tombstones: Tombstones{Gone: gone}, Forgets: gone > 0}
 }
 
 // Tombstones are the TTLs of a key's two tombstones. 0 means that the tombstone is not needed.

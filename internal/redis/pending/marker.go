@@ -9,8 +9,8 @@ import (
 // removed so that other nodes do not wait for it.
 type pendingMarker struct {
 	key       string
-	stays     time.Duration // 0 deletes the key; otherwise it gets this TTL, which passes on Lock.Dirty
-	Remaining int           // attempts left; the first may overtake the command that sets the marker
+	stays     time.Duration // 0 deletes the key; otherwise it gets this TTL, which passes on l2.Lock.Dirty
+	remaining int           // attempts left; the first may overtake the command that sets the marker
 }
 
 // A Removal is a marker to remove. Config.RemoveMarkers fills in the last three fields.
@@ -30,10 +30,10 @@ func (q *Queue) EnqueueMarker(key, marker string, stays time.Duration) {
 	// The marker is queued already, perhaps because the retry loop has just failed to remove it. Do not wake the
 	// loop, or it would retry without a pause.
 	if p := q.markers[marker]; p != nil {
-		p.Remaining = markerAttempts
+		p.remaining = markerAttempts
 	} else if len(q.markers) < maxMarkers {
 		q.size.Add(1)
-		q.markers[marker] = &pendingMarker{key: key, stays: stays, Remaining: markerAttempts}
+		q.markers[marker] = &pendingMarker{key: key, stays: stays, remaining: markerAttempts}
 		q.start()
 	}
 }
@@ -52,11 +52,11 @@ func (q *Queue) removeMarkers(ctx context.Context) (progress bool) {
 	for _, r := range removals {
 		p := q.markers[r.Marker]
 		if r.Err == nil {
-			p.Remaining--
+			p.remaining--
 		}
 		// If the server lacks scripts or the ACL denies them, a retry cannot help. The marker expires by itself.
 		giveUp := r.Unsupported || r.Err != nil && q.IsClosing()
-		if r.Removed || p.Remaining == 0 || giveUp {
+		if r.Removed || p.remaining == 0 || giveUp {
 			delete(q.markers, r.Marker)
 			q.size.Add(-1)
 			progress = true

@@ -1,17 +1,17 @@
 package pending
 
-import (
-	"time"
+import "time"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
-)
+// A Pass is one round of the retry loop. It tells Config.Deliver what to send.
+type Pass struct{ queue *Queue }
 
-// ReadyKeys yields the keys that a pass sends, in batches, which may be empty. It holds the lock only while it collects
+// Keys yields the keys that a pass sends, in batches, which may be empty. It holds the lock only while it collects
 // one batch. A key that is queued meanwhile may be left to the next pass.
 //
-// Of the keys that the ACL has recently denied, readyKeys yields only one per cache. That is enough to notice a new
-// permission, and the method Complete then makes all of them ready.
-func (q *Queue) ReadyKeys(yield func([]Deletion) bool) {
+// Of the keys that the ACL has recently denied, Keys yields only one per cache. That is enough to notice a new
+// permission, and Queue.Complete then makes all of them ready.
+func (pass Pass) Keys(yield func([]Deletion) bool) {
+	q := pass.queue
 	var batch []Deletion
 	visited, tried := 0, make(map[string]bool)
 	q.mu.Lock()
@@ -38,29 +38,31 @@ func (q *Queue) ReadyKeys(yield func([]Deletion) bool) {
 	yield(batch)
 }
 
-// ReadyPrefixes returns the pending prefixes that a pass should delete, with their versions. If it skips a prefix that
-// the ACL has recently denied, it also returns that error.
-func (q *Queue) ReadyPrefixes() (versions map[string]int, denied error) {
+// Prefixes returns the prefixes that a pass deletes. If it skips a prefix that the ACL has recently denied, it also
+// returns that error.
+func (pass Pass) Prefixes() (ready []Prefix, denied error) {
+	q := pass.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for prefix, p := range q.prefixes {
-		if q.skips(p.Denied) {
+		if q.skips(p.denied) {
 			denied = q.blocked
 		} else {
-			lists.Put(&versions, prefix, p.version)
+			ready = append(ready, Prefix{Name: prefix, queue: q, version: p.version})
 		}
 	}
-	return versions, denied
+	return ready, denied
 }
 
 // Deny records an ACL error for a pending key or prefix.
-func (q *Queue) Deny(name string) {
+func (pass Pass) Deny(name string) {
+	q := pass.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if p := q.keys[name]; p != nil {
 		p.Denied = time.Now()
 	} else if p := q.prefixes[name]; p != nil {
-		p.Denied = time.Now()
+		p.denied = time.Now()
 	}
 }
 
@@ -70,5 +72,5 @@ func (q *Queue) skips(denied time.Time) bool {
 	return !denied.IsZero() && !q.IsClosing() && time.Since(denied) < deniedPause
 }
 
-// Since returns when the retry loop has started. Only Config.Pass may call it.
-func (q *Queue) Since() time.Time { return q.since }
+// Age returns how long the retry loop has been running.
+func (pass Pass) Age() time.Duration { return time.Since(pass.queue.since) }

@@ -12,7 +12,7 @@ import (
 type pendingPrefix struct {
 	progress
 	version int             // renewed each time the prefix or one of its keys is queued again
-	Denied  time.Time       // when the ACL last denied the deletion
+	denied  time.Time       // when the ACL last denied the deletion
 	done    map[string]bool // keys that were already deleted singly, before a read or a write
 }
 
@@ -24,67 +24,78 @@ type progress struct {
 	queued    map[int]int      // by slot: the prefix's version when a single key was last queued
 }
 
-// BeginPrefix queues a prefix that the caller is about to delete. The caller then calls CompletePrefix or DeliverLater.
-func (q *Queue) BeginPrefix(prefix string) (version int) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.addPrefix(prefix)
-	return q.prefixes[prefix].version
+// A Prefix is one attempt to delete a pending prefix.
+type Prefix struct {
+	Name    string
+	queue   *Queue
+	version int // of the pendingPrefix, when the attempt began
 }
 
-// CompletePrefix records that all keys under a prefix were deleted. A prefix that was queued again since that version
-// stays pending.
-func (q *Queue) CompletePrefix(prefix string, version int) {
+// BeginPrefix queues a prefix that the caller is about to delete. The caller then calls Complete or RetryLater.
+func (q *Queue) BeginPrefix(name string) Prefix {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if p := q.prefixes[prefix]; p != nil && p.version == version {
-		delete(q.prefixes, prefix)
+	q.addPrefix(name)
+	return Prefix{Name: name, queue: q, version: q.prefixes[name].version}
+}
+
+// Complete records that all keys under a prefix were deleted. A prefix that was queued again during the attempt
+// stays pending.
+func (prefix Prefix) Complete() {
+	q := prefix.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if p := q.prefixes[prefix.Name]; p != nil && p.version == prefix.version {
+		delete(q.prefixes, prefix.Name)
 		q.size.Add(-1)
 		q.delivered.Add(1)
 	}
 }
 
-// DeliverLater leaves the queued prefixes to the retry loop.
-func (q *Queue) DeliverLater() {
+// RetryLater leaves the prefix to the retry loop.
+func (prefix Prefix) RetryLater() {
+	q := prefix.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.start()
 }
 
 // SweptSlots returns the slots in which a pending prefix has been deleted.
-func (q *Queue) SweptSlots(prefix string) (swept topology.SlotSet) {
+func (prefix Prefix) SweptSlots() (swept topology.SlotSet) {
+	q := prefix.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if p := q.prefixes[prefix]; p != nil {
+	if p := q.prefixes[prefix.Name]; p != nil {
 		swept = p.swept
 	}
 	return swept
 }
 
-// NoteSwept records the slots in which a failed attempt has deleted the prefix. version is the prefix's version at the
-// attempt's start. A slot that was queued again since then stays pending. Otherwise:
+// NoteSwept records the slots in which a failed attempt has deleted the prefix. A slot that was queued again during
+// the attempt stays pending. Otherwise:
 //
 //  1. The attempt scans the slot of k.
 //  2. k is stored again, and a Delete of k fails. The pending prefix includes k, so k gets no entry of its own.
 //  3. The slot is recorded as done, and k is never deleted.
-func (q *Queue) NoteSwept(prefix string, version int, covered *topology.SlotSet) {
+func (prefix Prefix) NoteSwept(covered *topology.SlotSet) {
+	q := prefix.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	p := q.prefixes[prefix]
-	if p == nil || p.restarted > version {
+	p := q.prefixes[prefix.Name]
+	if p == nil || p.restarted > prefix.version {
 		return
 	}
 	var again topology.SlotSet
 	for slot, queued := range p.queued {
-		if queued > version {
+		if queued > prefix.version {
 			again.Add(slot, slot)
 		}
 	}
 	p.swept.Merge(covered.Without(&again))
 }
 
-// DeletedSingly reports whether a key under a pending prefix has already been deleted singly. The scan must then skip the key.
-// Otherwise:
+// DeletedSingly reports whether a key under a pending prefix has already been deleted singly. The scan must then skip
+// the key. Otherwise:
 //
 //  1. Set of k first deletes k, because its prefix is pending, and then stores the new value.
 //  2. The scan of the prefix reaches k, and deletes the new value.
