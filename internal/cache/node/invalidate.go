@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/wrote"
@@ -57,12 +56,6 @@ func (n *Node) Overwritten(full ...string) {
 func (n *Node) Announce(ctx context.Context, full []string) error {
 	wrote.Note(ctx)
 	return n.Remote.Announce(ctx, full)
-}
-
-// AnnounceDeleted is Announce for keys that were deleted with tombstones that last at least goneTTL.
-func (n *Node) AnnounceDeleted(ctx context.Context, full []string, goneTTL time.Duration) error {
-	wrote.Note(ctx)
-	return n.Remote.AnnounceDeleted(ctx, full, goneTTL)
 }
 
 // help publishes written keys on the bus for degraded nodes, whose server sends no invalidations. It returns when ctx

@@ -27,11 +27,12 @@ func (w *Writer) lockFleet(ctx context.Context, key string, lock *l2.Lock) (Fail
 		}
 	}
 	if lock.Dirty && w.LoaderInfo.HasLoader() {
-		failures, err := w.change(ctx, []string{key}, func(full []string) Failures { return one(w.delete(ctx, full[0])) },
-			func(ctx context.Context, full []string) error {
-				_ = w.Node.Announce(ctx, full) // a failed announcement is queued; Update reads Redis, and need not wait
-				return nil
-			})
+		// Only the deletion counts. A failed announcement is queued, and Update reads Redis, so it need not wait.
+		var failures Failures
+		_, err := w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
+			failures = one(w.delete(ctx, full[0]))
+			return failures
+		})
 		if failures != nil || err != nil {
 			return failures, err
 		}

@@ -11,15 +11,21 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// ByShard calls write in parallel with the keys of each primary, and with their indexes. It returns one result per
-// key. write does the same, or returns nil.
+// A Shard holds those keys of a call that one primary owns.
+type Shard struct {
+	Keys    []string
+	Indexes []int // of Keys, among the keys of the call
+	server  *servers.Server
+}
+
+// ByShard calls write for all shards in parallel. It returns one result per key. write does the same, or returns nil.
 //
 // Call RunDetached inside write, and not around ByShard. Otherwise a slow shard would hide the results of the others
 // from a caller whose context ends.
-func (r *Store) ByShard(keys []string, write func(indexes []int, own []string) []error) []error {
+func (r *Store) ByShard(keys []string, write func(Shard) []error) []error {
 	results := make([]error, len(keys))
-	_ = servers.Split(keys, r.Servers.Owners(keys), func(_ *servers.Server, indexes []int, own []string) error {
-		for n, err := range write(indexes, own) {
+	_ = servers.Split(keys, r.Servers.Owners(keys), func(s *servers.Server, indexes []int, own []string) error {
+		for n, err := range write(Shard{Keys: own, Indexes: indexes, server: s}) {
 			results[indexes[n]] = err
 		}
 		return nil

@@ -123,7 +123,8 @@ func (r *Store) awaitDeletesFor(ctx context.Context, overwrites bool, keys ...st
 	}
 }
 
-// deliver sends pending deletions, and returns one result for each.
+// deliver takes steps 3 to 7 of Delete for pending deletions, and dequeues those that Redis accepts. It returns one
+// result for each.
 func (r *Store) deliver(ctx context.Context, due []pending.Deletion) []error {
 	if len(due) == 0 {
 		return nil
@@ -154,8 +155,12 @@ func (r *Store) deliver(ctx context.Context, due []pending.Deletion) []error {
 		indexes[key] = append(indexes[key], i)
 	}
 	origins := r.OriginsOf(keys)
-	results := r.ByShard(keys, func(_ []int, own []string) []error {
-		return r.deleteEachWithTombstones(ctx, own, extra)
+	results := r.ByShard(keys, func(shard Shard) []error {
+		withNotes, err := r.Tombstones.writeForKeys(ctx, shard.Keys, extra)
+		if err != nil {
+			return slices.Repeat([]error{err}, len(shard.Keys))
+		}
+		return r.DeleteEach(ctx, withNotes)[:len(shard.Keys)]
 	})
 	if len(announced) > 0 && slices.Contains(results, nil) {
 		r.announceLater(announced...)

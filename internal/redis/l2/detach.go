@@ -1,11 +1,43 @@
 package l2
 
-import "context"
+import (
+	"context"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
+)
 
 // RunDetached runs do to completion, but returns as soon as ctx ends, so that a cancelled request does not cancel its
 // invalidation.
 func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error) error {
-	return r.runDeletion(ctx, do, 0)
+	if ctx.Done() == nil {
+		return do(ctx)
+	}
+	result, late := goAndWait(ctx, r.Work, do)
+	if late == nil {
+		return result
+	}
+	return background.Cause(ctx)
+}
+
+// goAndWait runs do on a goroutine that Close waits for, with the values of ctx. If ctx ends first, do goes on, and
+// late receives its result. Otherwise late is nil.
+func goAndWait[T any](ctx context.Context, work *background.Work, do func(context.Context) T) (result T, late <-chan T) {
+	request := reqctx.Borrow(ctx)
+	defer request.Leave()
+	ended := make(chan T, 1)
+	work.More()
+	go func() {
+		background.GrowStack()
+		defer work.End()
+		ended <- do(request)
+	}()
+	select {
+	case result = <-ended:
+		return result, nil
+	case <-ctx.Done():
+		return result, ended
+	}
 }
 
 // evictUnpushed evicts keys from this node after a command that finished when its caller had already left. It skips

@@ -15,14 +15,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// This file spares the writes with Config.Store that have survived a failover. A repeat would delete their values, and
-// a reader without a loader, such as a mirror, could not restore them.
-
-const startingPause = 100 * time.Millisecond
-
-// repeatStore is a Store as package repeat sees it.
+// repeatStore implements repeat.Store.
 type repeatStore struct{ *Store }
 
+// primary implements repeat.Primary.
 type primary struct{ *servers.Server }
 
 func (p primary) Address() string { return p.Node.Address }
@@ -89,6 +85,7 @@ func (c *survivalCheck) run(ctx context.Context, writes []repeat.Stored) (surviv
 // fetch reads keys from their primaries. It waits for a server that is still starting, which would refuse the
 // deletions too.
 func (c *survivalCheck) fetch(ctx context.Context, keys []string) []Reply {
+	const startingPause = 100 * time.Millisecond
 	isStarting := func(answer Reply) bool { return reply.Is(answer.Err, reply.Loading, reply.ClusterDown) }
 	for {
 		// The circuit breaker may still be open from the outage.

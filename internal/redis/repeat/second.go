@@ -157,9 +157,10 @@ func (q *secondDeletions) release(d *secondDeletion, written bool) {
 	}
 }
 
-// close waits until the last deletion is due, but for at most half the time that ctx has left. It then makes all
-// deletions pending, even if that is too early for their commits. Call it before pending.Queue.Close.
-func (q *secondDeletions) close(ctx context.Context) {
+// FlushSecondDeletions waits until the last one is due, but for at most half the time that ctx has left. It then makes
+// all of them pending, even if that is too early for their commits, and schedules none afterwards.
+func (r *Repeats) FlushSecondDeletions(ctx context.Context) {
+	q := &r.second
 	wait := q.untilLastIsDue()
 	if deadline, limited := ctx.Deadline(); limited {
 		wait = min(wait, time.Until(deadline)/2)
