@@ -53,17 +53,20 @@ func TestSlowShardFailsOnlyItsOwnKeys(t *testing.T) {
 			slow.Do(t, "CLIENT", "PAUSE", "600000", "WRITE")
 			defer slow.Do(t, "CLIENT", "UNPAUSE")
 
-			// On a busy machine, the healthy shard can miss the deadline too. The next attempt then has a new key.
-			key, attempt := "", 0
-			Eventually(t, "only the slow shard's key fails", func() bool {
-				attempt++
-				key = fmt.Sprint(healthySlot, name, attempt)
-				ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-				defer cancel()
-				err := do(ctx, slowSlot, key)
-				failed := slices.Collect(maps.Keys(KeyErrorsOf(t, err)))
-				return len(failed) == 1 && strings.Contains(failed[0], slowSlot)
-			})
+			// On a busy machine, the healthy shard can miss the deadline too. The next attempt gets more time.
+			var key string
+			for timeout := 50 * time.Millisecond; ; timeout *= 4 {
+				key = fmt.Sprint(healthySlot, name, timeout)
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				failed := slices.Collect(maps.Keys(KeyErrorsOf(t, do(ctx, slowSlot, key))))
+				cancel()
+				if len(failed) == 1 && strings.Contains(failed[0], slowSlot) {
+					break
+				}
+				if timeout > 10*time.Second {
+					t.Fatalf("%q have failed, want only the slow shard's key", failed)
+				}
+			}
 			if !c.holds {
 				n.Write(t, key, "later")
 			}
