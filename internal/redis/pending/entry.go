@@ -7,7 +7,7 @@ import (
 
 // An Entry is a key whose deletion or announcement waits in the queue.
 type Entry struct {
-	version int       // incremented each time the key is queued again: see Queue.Complete
+	version int       // renewed each time the key is queued again: see Queue.Complete
 	Denied  time.Time // when the ACL last denied the deletion
 
 	// Tombstones are those that the deletion needed when it was queued. Its cache may be closed before the delivery.
