@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/receipt"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
@@ -113,7 +114,7 @@ func (l *lane) publish(ctx context.Context, m *Message) error {
 }
 
 // enqueue adds a message to the send queue and returns at once. span ends when the message is sent or dropped.
-func (l *lane) enqueue(m *Message, span telemetry.Publish) error {
+func (l *lane) enqueue(m *Message, span telemetry.Publish, finished receipt.Func) error {
 	record := appendRecord(make([]byte, 0, recordSizeHint(m)), m)
 	if err := l.admit(record); err != nil {
 		return err
@@ -125,7 +126,7 @@ func (l *lane) enqueue(m *Message, span telemetry.Publish) error {
 		return ErrClosed
 	}
 	o := l.outgoing(record)
-	o.span, o.payload = span, len(m.Payload)
+	o.span, o.payload, o.receipt = span, len(m.Payload), finished
 	l.queue = append(l.queue, o)
 	l.startLocked()
 	return nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/receipt"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
@@ -48,6 +49,7 @@ type outgoing struct {
 
 	span    telemetry.Publish // set only for a message from Enqueue
 	payload int               // size of the payload, for the span
+	receipt receipt.Func      // may be nil
 }
 
 const (
@@ -173,6 +175,9 @@ func (l *lane) expire(batch []*outgoing, cause error) bool {
 // finishLocked passes the result of a message to its Publish call, at most once. For a message from Enqueue, it saves
 // an error for the next Flush.
 func (l *lane) finishLocked(o *outgoing, outcome error) {
+	if o.receipt != nil && !o.finished {
+		o.receipt(outcome)
+	}
 	switch {
 	case o.finished:
 	case o.done != nil:

@@ -9,6 +9,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/wrote"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/pending"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -70,7 +71,31 @@ func (n *Node) help(ctx context.Context, full []string) {
 		n.Peers.Help(ctx, full)
 		return
 	}
-	_ = background.Wait(ctx, done)
+	if background.Wait(ctx, done) != nil {
+		ticket := n.Remote.PendingDeletions.NewTicket() // WaitPending's first stage, because Help may still enqueue
+		go func() {
+			<-done
+			ticket.End()
+		}()
+	}
+}
+
+// WaitPending implements Client.WaitPending.
+func (n *Node) WaitPending(ctx context.Context) error {
+	if n.Closed() {
+		return errs.ErrClosed
+	}
+	err := n.Remote.PendingDeletions.Wait(ctx, n.done)
+	if err == nil { // announcements come last, because each deletion queues one
+		err = n.Remote.PendingAnnouncements.Wait(ctx, n.done)
+	}
+	switch {
+	case n.Closed(): // Close sends second deletions early, and may give up others
+		return errs.ErrClosed
+	case err == nil || errors.Is(err, pending.ErrLost):
+		return err
+	}
+	return errs.Pending(err)
 }
 
 // Fence implements Client.Fence. It also drops the loaded values that are only in L1, because Redis sends no

@@ -15,6 +15,8 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/receipt"
+	"github.com/go-nearcache/nearcache/internal/redis/pending"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/settings"
 	"github.com/go-nearcache/nearcache/telemetry"
@@ -41,6 +43,8 @@ type Config struct {
 	Servers *servers.Pool
 	Handler Handler
 	Spawn   func(do func(context.Context)) // runs do on a goroutine that Close waits for; does nothing after Close
+
+	NewTicket func() pending.Ticket // makes WaitPending wait for an announcement
 
 	// Source means that the bus replaces tracking (RequireBus, or no Redis). Otherwise the bus only serves degraded
 	// nodes, whose server sends no invalidations.
@@ -185,7 +189,12 @@ func (l *Link) HelpLater(keys []string) { l.help(context.Background(), keys, l.e
 type sender func(ctx context.Context, kind string, payload []byte) error
 
 func (l *Link) help(ctx context.Context, keys []string, send sender) {
-	if err := l.announce(ctx, keys, send); err != nil && l.log.Allow(time.Second) {
+	err := l.announce(ctx, keys, send)
+	if err == nil {
+		return
+	}
+	l.NewTicket().Drop()
+	if l.log.Allow(time.Second) {
 		l.Warn(ctx, "nearcache: the bus failed: degraded nodes may miss an invalidation", err)
 	}
 }
@@ -241,9 +250,26 @@ func (l *Link) publish(ctx context.Context, kind string, payload []byte) error {
 	return l.Bus.Publish(ctx, l.tellSiblings(kind, payload))
 }
 
-// enqueue adds a message to the bus's send queue, and does not wait for the broker.
+// enqueue adds a message to the bus's send queue, and does not wait for the broker. WaitPending does, if the message is
+// an invalidation.
 func (l *Link) enqueue(ctx context.Context, kind string, payload []byte) error {
-	return l.Bus.Enqueue(ctx, l.tellSiblings(kind, payload))
+	message := l.tellSiblings(kind, payload)
+	if kind != announcementKeys && kind != announcementEverything {
+		return l.Bus.Enqueue(ctx, message)
+	}
+	ticket := l.NewTicket()
+	finish := func(err error) {
+		if err != nil {
+			ticket.Drop()
+		} else {
+			ticket.End()
+		}
+	}
+	err := l.Bus.Enqueue(receipt.With(ctx, finish), message)
+	if err != nil {
+		finish(err)
+	}
+	return err
 }
 
 // tellSiblings builds a message, and returns it for publishing. It first delivers the message directly to the other

@@ -8,8 +8,8 @@ import (
 )
 
 // RunDetached runs do to completion, but returns as soon as ctx ends, so that a cancelled request does not cancel its
-// invalidation.
-func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error) error {
+// invalidation. WaitPending then waits for do, and for the deletions of the written keys that do queues.
+func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error, written ...string) error {
 	if ctx.Done() == nil {
 		return do(ctx)
 	}
@@ -17,6 +17,13 @@ func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error)
 	if late == nil {
 		return result
 	}
+	ticket := r.PendingDeletions.NewTicket()
+	r.Work.More()
+	go func() {
+		defer r.Work.End()
+		<-late
+		ticket.End(written...)
+	}()
 	return background.Cause(ctx)
 }
 

@@ -7,8 +7,10 @@ import (
 
 // An Entry is a key whose deletion or announcement waits in the queue.
 type Entry struct {
-	version int       // renewed each time the key is queued again: see Queue.Complete
-	Denied  time.Time // when the ACL last denied the deletion
+	version int // renewed each time the key is queued again: see Queue.Complete
+	tickets heldTickets
+
+	Denied time.Time // when the ACL last denied the deletion
 
 	// Tombstones are those that the deletion needed when it was queued. Its cache may be closed before the delivery.
 	Tombstones Tombstones

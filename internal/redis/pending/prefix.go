@@ -11,6 +11,7 @@ import (
 // A pendingPrefix is a prefix whose keys are all to be deleted.
 type pendingPrefix struct {
 	progress
+	tickets heldTickets
 	version int             // renewed each time the prefix or one of its keys is queued again
 	denied  time.Time       // when the ACL last denied the deletion
 	done    map[string]bool // keys that were already deleted singly, before a read or a write
@@ -39,13 +40,18 @@ func (q *Queue) BeginPrefix(name string) Prefix {
 	return Prefix{Name: name, queue: q, version: q.prefixes[name].version}
 }
 
-// Complete records that all keys under a prefix were deleted. A prefix that was queued again during the attempt
-// stays pending.
+// Complete records that all keys under the prefix were deleted. A prefix that was queued again during the attempt stays
+// pending.
 func (prefix Prefix) Complete() {
 	q := prefix.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if p := q.prefixes[prefix.Name]; p != nil && p.version == prefix.version {
+	switch p := q.prefixes[prefix.Name]; {
+	case p == nil:
+	case p.version != prefix.version:
+		p.tickets.advance(q, prefix.version, p.version)
+	default:
+		p.tickets.redeemAll(q)
 		delete(q.prefixes, prefix.Name)
 		q.size.Add(-1)
 		q.delivered.Add(1)
@@ -112,10 +118,13 @@ func (q *Queue) addPrefix(prefix string) {
 	version := q.nextVersion()
 	if p := q.prefixes[prefix]; p != nil {
 		p.version, p.progress = version, progress{restarted: version}
+		p.tickets.add(q, q.current, version)
 		clear(p.done)
 		return
 	}
-	q.prefixes[prefix] = &pendingPrefix{progress: progress{restarted: version}, version: version, done: make(map[string]bool)}
+	added := &pendingPrefix{progress: progress{restarted: version}, version: version, done: make(map[string]bool)}
+	added.tickets.add(q, q.current, version)
+	q.prefixes[prefix] = added
 	q.size.Add(1)
 	var merged []string // collected first, because the queue is no longer full after a removal
 	for key, p := range q.keys {
@@ -124,6 +133,7 @@ func (q *Queue) addPrefix(prefix string) {
 		}
 	}
 	for _, key := range merged {
+		added.tickets.inherit(q, q.keys[key].tickets, version)
 		q.remove(key)
 	}
 }

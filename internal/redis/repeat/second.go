@@ -39,8 +39,9 @@ type secondDeletions struct {
 
 // A secondDeletion is the repeat of an item's latest deletion.
 type secondDeletion struct {
-	key, name string        // see Store.Repeatable
-	pending   pending.Entry // what to queue; it is prepared at once, because the cache may close first
+	key, name string         // see Store.Repeatable
+	pending   pending.Entry  // what to queue; it is prepared at once, because the cache may close first
+	ticket    pending.Ticket // of the earliest deletion that this one repeats
 	due       time.Time
 	writers   int           // running writes of the item, which hold the deletion back
 	element   *list.Element // nil if the deletion waits only for its writers
@@ -58,9 +59,13 @@ func (q *secondDeletions) add(d *secondDeletion) (fits bool) {
 	if earlier := q.byName[d.name]; earlier != nil {
 		d.pending.Tombstones = d.pending.Tombstones.AtLeast(earlier.pending.Tombstones)
 		d.pending.Forgets = d.pending.Forgets || earlier.pending.Forgets
+		d.ticket = earlier.ticket
 		q.remove(earlier)
+	} else {
+		d.ticket = q.store.NewTicket()
 	}
 	if len(q.byName) >= rememberedLimit.Keys || q.bytes+d.size() > rememberedLimit.Bytes {
+		d.ticket.Drop()
 		return false
 	}
 	d.due = time.Now().Add(Delay)
@@ -74,7 +79,7 @@ func (q *secondDeletions) add(d *secondDeletion) (fits bool) {
 	return true
 }
 
-// remove undoes add. The caller holds the lock.
+// remove undoes add, but leaves the ticket. The caller holds the lock.
 func (q *secondDeletions) remove(d *secondDeletion) {
 	if d.element != nil {
 		q.queue.Remove(d.element)
@@ -124,6 +129,7 @@ func (q *secondDeletions) sendFirst() (wasDue bool) {
 // send makes a deletion pending. The caller holds the lock, so that a write finds it either here or pending.
 func (q *secondDeletions) send(d *secondDeletion) {
 	q.store.Queue(d.key, d.name, d.pending) // the queue counts and logs a deletion that it loses
+	d.ticket.End(d.name)
 	q.remove(d)
 }
 
@@ -151,6 +157,7 @@ func (q *secondDeletions) release(d *secondDeletion, written bool) {
 	switch {
 	case q.byName[d.name] != d: // it has ended, or a later deletion has replaced it
 	case written:
+		d.ticket.End()
 		q.remove(d)
 	case d.writers == 0 && d.element == nil:
 		q.send(d)
