@@ -72,7 +72,10 @@ func programsOf(page, text string) (programs []program) {
 var snippetPages = []struct {
 	name    string
 	wrapper string // the function around a block of statements: "init" runs the block, and "_" only compiles it
-}{{"guide", "init"}, {"tuning", "init"}, {"recipes", "_"}, {"loaders", "_"}, {"adopting", "_"}, {"messages", "_"}}
+}{
+	{"guide", "init"}, {"tuning", "init"}, {"recipes", "_"}, {"loaders", "_"}, {"adopting", "_"}, {"messages", "_"},
+	{"operations", "_"},
+}
 
 // snippetProgram appends the Go blocks of a page to its file in testdata, which declares the names that they use.
 // A block consists of either declarations or statements, and may begin with imports. It may use the page's named files, such as "// reloader.go".
