@@ -25,6 +25,7 @@ type programClient struct {
 	getAndDelete      func(key string)                  // a pipeline of GET and DEL
 	send              func(name, key string, args ...string)
 	publishAndReceive func()
+	buffer            readBuffer
 	close             func()
 }
 
@@ -95,6 +96,7 @@ func (s site) openGoRedis(ctx context.Context, t *testing.T, m *meter, dropIn bo
 			_, err := subscription.ReceiveMessage(ctx)
 			check(t, err)
 		},
+		buffer: &goRedisBuffer{rdb: rdb},
 		close: func() {
 			check(t, subscription.Close())
 			check(t, closeNear(ctx))
@@ -156,6 +158,7 @@ func (s site) openRueidis(ctx context.Context, t *testing.T, m *meter, dropIn bo
 				t.Fatalf("the hook got message %s, want %s (drop-in client: %t)", got, want, dropIn)
 			}
 		},
+		buffer: &rueidisBuffer{client: c},
 		close: func() {
 			release()
 			c.Close()

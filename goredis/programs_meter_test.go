@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -73,12 +74,17 @@ func (s site) measure(t *testing.T, p program, dropIn bool) programCost {
 	if lone := m.loneDeletes.Load(); lone > 0 {
 		t.Errorf("%d pipelines of GET and DEL have reached Redis without their GET", lone)
 	}
-	return programCost{m.roundTrips.Load() - roundTrips, s.commands(t) - commands}
+	cost := programCost{m.roundTrips.Load() - roundTrips, s.commands(t) - commands}
+	if dropIn {
+		p.runWithTimeouts(t, c, m, s.admin)
+	}
+	return cost
 }
 
 // A meter counts the round trips that a program waits for. Those are all on its data connections, and two for each fence
 // that runs with the program's context.
 type meter struct {
+	stall       atomic.Pointer[stall]
 	roundTrips  atomic.Int64
 	loneDeletes atomic.Int64 // writes to a connection that have a DEL but no GET; programs send no such pipeline
 }
@@ -98,6 +104,7 @@ type meteredConn struct {
 	net.Conn
 	meter           *meter
 	tracks, waiting atomic.Bool
+	timedOut        atomic.Bool
 }
 
 func (c *meteredConn) Write(data []byte) (int, error) {
@@ -122,8 +129,19 @@ func hasCommand(data []byte, name string) bool {
 }
 
 func (c *meteredConn) Read(buffer []byte) (int, error) {
+	if c.timedOut.Load() {
+		return 0, os.ErrDeadlineExceeded
+	}
 	n, err := c.Conn.Read(buffer)
 	c.waiting.Store(false)
+	if s := c.meter.stall.Load(); s != nil && bytes.Contains(buffer[:n], []byte(lateValue)) {
+		s.cancel()
+		if s.socket {
+			c.timedOut.Store(true)
+			return 0, os.ErrDeadlineExceeded
+		}
+		<-s.over
+	}
 	return n, err
 }
 
