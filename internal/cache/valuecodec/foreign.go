@@ -35,10 +35,7 @@ func jsonDecoder(t reflect.Type) func([]byte) (erased.Value, error) {
 	all := make(shapes)
 	root := all.of(t)
 	absentIfNull := t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface
-	checksElements := false
-	for _, s := range all {
-		checksElements = checksElements || s.element != nil && !hasNil(s.of.Elem())
-	}
+	delimiters := elementDelimiters(all)
 	return func(data []byte) (value erased.Value, err error) {
 		data = bytes.TrimPrefix(data, []byte(byteOrderMark))
 		switch isNull := string(bytes.TrimSpace(data)) == null; {
@@ -49,7 +46,7 @@ func jsonDecoder(t reflect.Type) func([]byte) (erased.Value, error) {
 		}
 		value = erased.New(t)
 		err = json.Unmarshal(data, value.Pointer())
-		mayHoldNull := checksElements && bytes.Contains(data, []byte(null))
+		mayHoldNull := delimiters != "" && hasNullAfter(data, delimiters)
 		if err == nil && !mayHoldNull || err != nil && !json.Valid(data) {
 			return value, err
 		}
@@ -65,6 +62,37 @@ func jsonDecoder(t reflect.Type) func([]byte) (erased.Value, error) {
 			err = fmt.Errorf("%w: change the writer or the Go type, or give the type an UnmarshalJSON method", err)
 		}
 		return value, err
+	}
+}
+
+// elementDelimiters returns the characters that can precede an element that must not be null. A null after any other
+// character needs no second pass over the JSON. That covers the null fields of a struct, unless it has such a map.
+func elementDelimiters(all shapes) string {
+	var ofMaps, ofLists string
+	for _, s := range all {
+		switch {
+		case s.element == nil || hasNil(s.of.Elem()):
+		case s.of.Kind() == reflect.Map:
+			ofMaps = ":"
+		default:
+			ofLists = "[,"
+		}
+	}
+	return ofMaps + ofLists
+}
+
+// hasNullAfter reports whether the text null follows one of the delimiters, apart from white space.
+func hasNullAfter(data []byte, delimiters string) bool {
+	for {
+		before, after, found := bytes.Cut(data, []byte(null))
+		if !found {
+			return false
+		}
+		before = bytes.TrimRight(before, jsonSpace)
+		if len(before) > 0 && strings.IndexByte(delimiters, before[len(before)-1]) >= 0 {
+			return true
+		}
+		data = after
 	}
 }
 

@@ -31,6 +31,10 @@ type (
 		Extras json.RawMessage    `json:"extras,omitzero"`
 	}
 
+	line struct {
+		Note *string `json:"note"`
+	}
+
 	// optional writes null for its zero value, and ratio for NaN.
 	optional struct{ Valid bool }
 	ratio    float64
@@ -112,6 +116,10 @@ func TestForeignJSONIsNotMisread(t *testing.T) {
 		{reread[big.Int], null, []string{"cannot be null"}},
 		{reread[netip.Addr], null, []string{"cannot be null"}},
 		{reread[[]order], "[{}, null]", []string{"null element", "pointers"}},
+		{reread[[]line], "[{\"note\":null},\r\n\t null]", []string{"null element"}},
+		{reread[[1]int], "[ null]", []string{"null element"}},
+		{reread[[]string], `["nullnull",null]`, []string{"null element"}},
+		{reread[[]map[string]int], `[null,{"a" : null}]`, []string{"null element"}},
 		{reread[map[string]string], `{"a":null}`, []string{"null element"}},
 		{reread[*order], `{"parts":[{"stock":{"key":[1,null]}}]}`, []string{"null element", "parts.stock of type int16"}},
 		{reread[order], `{"count":1.0,"parts":[null]}`, []string{"null element", "parts"}},
@@ -131,6 +139,22 @@ func TestForeignJSONIsNotMisread(t *testing.T) {
 				t.Errorf("%s: got %s, want %q", test.text, got, word)
 			}
 		}
+	}
+}
+
+// The second pass allocates the path of each field.
+func TestNullFieldNeedsNoSecondPass(t *testing.T) {
+	_, decode := JSON(reflect.TypeFor[[]line]())
+	allocations := func(data []byte) float64 {
+		return testing.AllocsPerRun(100, func() {
+			if _, err := decode(data); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+	withNull, without := allocations([]byte(`[{"note":"a","other":null}]`)), allocations([]byte(`[{"note":"a","other":true}]`))
+	if withNull > without {
+		t.Errorf("decoding takes %v allocations with a null field, and %v without", withNull, without)
 	}
 }
 
