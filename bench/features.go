@@ -112,12 +112,41 @@ func features(ctx context.Context, server *redistest.Server, rounds int) ([]row,
 		rows = append(rows, r)
 	}
 	plainHits, objects := pairedRatio(taggedHit, plain, 1, rounds), allocations(taggedHit)
-	return append(rows,
+	rows = append(rows,
 		atMost("a hit with one tag, against a plain hit", plainHits, 3.5, ""),
 		requiredAtMost(plainHits, 5),
 		row{what: "its allocations", figure: fmt.Sprintf("%.2f", objects)},
 		required("0", objects < 0.01),
-	), nil
+	)
+	return append(rows, taggedBatches(ctx, tagged, ids, rounds)...), nil
+}
+
+// taggedBatches compares GetMany with a Get of each key. All keys hit, and each has another tag.
+func taggedBatches(ctx context.Context, tagged *nearcache.Tagged[*product], ids []string, rounds int) []row {
+	keys := make([]string, 20)
+	for i := range keys {
+		keys[i] = ids[i*len(ids)/len(keys)]
+	}
+	batch := contender{"GetMany", func(_, count int) {
+		for range count {
+			if found, err := tagged.GetMany(ctx, keys); len(found) != len(keys) {
+				panic(err)
+			}
+		}
+	}}
+	each := contender{"Get", func(_, count int) {
+		for range count {
+			for _, key := range keys {
+				if _, err := tagged.Get(ctx, key); err != nil {
+					panic(err)
+				}
+			}
+		}
+	}}
+	return []row{
+		atMost("a tagged GetMany of 20 hits, against 20 calls of Get", pairedRatio(batch, each, 1, rounds), 1, ""),
+		{what: "  its allocations", figure: fmt.Sprintf("%.0f", allocations(batch))},
+	}
 }
 
 // warmTagged returns a cache with one tag for each sixteen items, all of which L1 serves.

@@ -67,6 +67,19 @@ func TestTaggedHitAllocatesNothing(t *testing.T) {
 					t.Errorf("a hit of %s makes %v allocations", method, allocations)
 				}
 			}
+
+			batch := Numbered("in a batch ", 20)
+			for _, key := range batch {
+				awaitHit(key)
+			}
+			allocations := testing.AllocsPerRun(100, func() {
+				if found, err := items.GetMany(ctx, batch); len(found) != len(batch) || err != nil {
+					t.Fatalf("GetMany returned %q, %v", found, err)
+				}
+			})
+			if limit := len(batch) + 10; int(allocations) > limit { // a location for each key, and the result
+				t.Errorf("%d hits of GetMany make %v allocations, want at most %d", len(batch), allocations, limit)
+			}
 		})
 	}
 }
