@@ -17,9 +17,10 @@ import (
 var (
 	cellsFlag = flag.String("cells", "",
 		"scale: the workloads, fleet sizes and strategies to run, such as B,100,keys,aside; also prints Redis's commandstats\n"+
+			"service: the parts and libraries, such as steady,cold,nearcache,aside,plain,aside-goccy\n"+
 			"build: the contenders and numbers of types, such as cache,sturdyc,1,5")
 	baselineFlag = flag.String("baseline", "",
-		"scale, writes: other builds of this program, separated by commas, to compare nearcache with")
+		"scale, service, writes: other builds of this program, separated by commas, to compare nearcache with")
 )
 
 const (

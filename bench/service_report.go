@@ -49,7 +49,7 @@ func (s steadyScenario) addTo(r *report, cells []shopCell, results []shopResults
 		t = append(t, []string{
 			c.name, measure.Grouped(rate), fmt.Sprintf("%.2f×", own/rate), sum.P50.String(), sum.P99.String(),
 			sum.commandsPerThousand(),
-			fmt.Sprintf("%.1f", sum.Queries/sum.Writes), fmt.Sprintf("%.1f", sum.Allocations/sum.Requests),
+			fmt.Sprintf("%.1f", sum.Queries/max(sum.Writes, 1)), fmt.Sprintf("%.1f", sum.Allocations/sum.Requests),
 		})
 		if c.name == asideName {
 			what := fmt.Sprintf("requests per second against %s, %v", c.name, s)
