@@ -51,12 +51,17 @@ type overlap[T any] struct {
 	found   Finding    // what any of the flights has found last
 }
 
+// ensureOverlap returns the overlap of a key's latest flight. The caller holds the lock.
+func (f *Flight[T]) ensureOverlap() *overlap[T] {
+	if f.overlap == nil {
+		f.overlap = &overlap[T]{latest: f, running: 1, found: f.found}
+	}
+	return f.overlap
+}
+
 // overtake makes next the latest flight of a key, in place of old. Call it before next takes its token.
 func (t *Table[T]) overtake(old, next *Flight[T]) {
-	if old.overlap == nil {
-		old.overlap = &overlap[T]{running: 1, found: old.found}
-	}
-	next.overlap = old.overlap
+	next.overlap = old.ensureOverlap()
 	next.overlap.latest = next
 	next.overlap.running++
 	// Any answer conflicts with a load. Invalidating now instead of then saves the new flight's own token.
@@ -70,6 +75,7 @@ func (t *Table[T]) overtake(old, next *Flight[T]) {
 func (t *Table[T]) startAfresh(latest *Flight[T]) {
 	t.View.Invalidate(latest.Key, localcache.Local)
 	latest.found = Finding{}
+	latest.hedged = false
 	if latest.overlap != nil {
 		latest.overlap.found = Finding{}
 	}
@@ -86,6 +92,27 @@ func (t *Table[T]) Found(f *Flight[T], found Finding) (usable bool) {
 	f.expected = Finding{}
 	t.compare(f, found)
 	return usable
+}
+
+// Hedged records the result of a hedged load like the finding of an overlapping flight. The key's running flights can
+// then fill L1 only with the same content, and later readers do not join them. Call it before a reader gets the result.
+//
+// It reports false if the key has no flight, or if a flight has found other content. The caller must then invalidate
+// the key.
+func (t *Table[T]) Hedged(name Name, result Finding) (recorded bool) {
+	s := t.lock(name.Key)
+	defer s.Unlock()
+	latest := s.flights[name]
+	if latest == nil || t.Ordered {
+		return false
+	}
+	o := latest.ensureOverlap()
+	if o.found.conflictsWith(result) {
+		return false
+	}
+	o.found = result
+	latest.hedged = true
+	return true
 }
 
 // compare applies the rule of this file. The caller holds the lock.

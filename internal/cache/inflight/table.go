@@ -38,6 +38,7 @@ type Flight[T any] struct {
 	overlap  *overlap[T]        // nil while the key has had no other flight at the same time
 	found    Finding            // see Found
 	expected Finding            // what an earlier flight has answered while readers could join this flight
+	hedged   bool               // a hedged load has answered, so no more readers may join by Token: see Hedged
 	ended    bool
 	removed  bool
 
@@ -119,7 +120,7 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 			byFetch = byFetch && old.began >= max(notBefore, fenced)
 		}
 		byLoad := old.loadBegan != 0 && old.loadBegan >= notBefore && old.loadToken.Current()
-		if !old.ended && (byFetch || byLoad) {
+		if !old.ended && (byFetch && !old.hedged || byLoad) {
 			old.wanted = max(old.wanted, wanted)
 			return old, false
 		}
