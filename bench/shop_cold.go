@@ -13,7 +13,7 @@ import (
 const (
 	coldRun     = 3 * time.Second
 	coldWindow  = 100 * time.Millisecond
-	warmLatency = 5 * time.Millisecond
+	warmLatency = 10 * time.Millisecond
 )
 
 // coldStart sends batches at a fixed rate to a new node. Redis holds all users, and nothing is written.
