@@ -138,7 +138,7 @@ func checkStaleness(h *history, r *read) string {
 	if !h.redis && !h.confirms() && h.affected(everyNode, r.began.at, r.ended.at, cutBus) && !r.strict() {
 		return "" // neither the message nor its gap may have come yet
 	}
-	return overwrittenBy(h.missed(r, func(w *write) bool { return w.acked.at < r.began.at-limit }))
+	return overwrittenBy(h.missed(r, func(w *write) bool { return w.accepted().at < r.began.at-limit }))
 }
 
 // checkFresh also covers BypassL1, except that a Tagged still takes its generations from L1.
@@ -148,7 +148,7 @@ func checkFresh(h *history, r *read) string {
 	}
 	// On a bus without a bound, the loader's own read is a plain one. The message of a write arrives within the same instant.
 	plainInput := h.nested && r.cache == 1 && !h.redis && !h.confirms()
-	return overwrittenBy(h.missed(r, func(w *write) bool { return w.acked.before(r.began) && (!plainInput || w.acked.at < r.began.at) }))
+	return overwrittenBy(h.missed(r, func(w *write) bool { return w.accepted().before(r.began) && (!plainInput || w.acked.at < r.began.at) }))
 }
 
 // checkFence covers every read after a successful fence of its node.

@@ -155,6 +155,7 @@ func (r race) writeOn(node int) step {
 	if oneIn(r.t, 4) {
 		st.deadline, st.thenRead = draw(r.t, r.latency, 20*ms), true
 	}
+	st.thenWait = oneIn(r.t, 4)
 	return st
 }
 

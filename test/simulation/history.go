@@ -135,6 +135,7 @@ type write struct {
 	item    item
 	version int
 	deletes bool
+	awaited bool // WaitPending has returned nil after the write
 
 	changed   moment // from here on, a read may see it
 	settled   moment // from here on, it cannot take effect again

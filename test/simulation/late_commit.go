@@ -33,6 +33,7 @@ func (w *world) changeLate(ctx context.Context, c *call) {
 	for _, i := range c.items() {
 		w.commit(c, i.key)
 	}
+	w.waitPending(c, err)
 	for wait := w.untilRepeats(c.node); wait > 0; wait = w.untilRepeats(c.node) {
 		time.Sleep(wait)
 	}
@@ -75,6 +76,7 @@ func (h *history) repeatedWithin(c *call, from, to time.Duration) bool {
 func (r race) lateCommit() []step {
 	write := r.aim(step{after: r.age(), do: draw(r.t, r.typicalWrites(r.target.cache)...)}, r.node)
 	write.commitsAfter = draw(r.t, 300*ms, 900*ms, 20*ms)
+	write.thenWait = oneIn(r.t, 2)
 	refill := r.aim(step{after: 10 * ms, do: getItem}, draw(r.t, r.node, everyNode, r.node+1))
 	steps := append(r.state(), write, refill)
 	if oneIn(r.t, 3) {

@@ -32,6 +32,7 @@ type step struct {
 	cancel   bool          // the context is cancelled at that time instead
 	ttl      time.Duration // of a write; 0: the cache's
 	thenRead bool          // the writer reads the items as soon as the write has returned
+	thenWait bool          // the writer calls WaitPending after the write
 
 	commitsAfter time.Duration // more than 0: the request of a write is cancelled, and its commit follows the deletion
 
@@ -182,6 +183,7 @@ func (s step) String() string {
 	add(s.cancel, "cancel: %v", true)
 	duration("ttl", s.ttl)
 	add(s.thenRead, "thenRead: %v", true)
+	add(s.thenWait, "thenWait: %v", true)
 	duration("commitsAfter", s.commitsAfter)
 	add(s.dataloader, "dataloader: %v", true)
 	add(s.inTransaction, "inTransaction: %v", true)

@@ -62,6 +62,7 @@ func (w *world) change(ctx context.Context, c *call) {
 		w.noteRepeat(c)
 	}
 	w.record(func(now moment) { c.ended, c.err = now, err })
+	w.waitPending(c, err)
 }
 
 // reopenedSince reports whether a cache of the caller's node was closed at any time since the call began.
@@ -144,7 +145,8 @@ func (w *world) finishWrites(c *call, cache int, err error) {
 				continue
 			}
 			if err == nil {
-				write.acked, write.delivered = now, now
+				write.acked = now
+				write.deliver(now)
 			}
 			if err == nil && !w.sourced() {
 				write.settled = now
