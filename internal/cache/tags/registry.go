@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
 
 // A tagging is the list of tags that one release of a program gives an item. Another release may use other tags, and so
@@ -74,6 +75,30 @@ func (x *Index) Register(ctx context.Context, locations []string, ttls []time.Du
 		}
 	}
 	return cmp.Or(x.register(ctx, keys, taggings, wanted)...)
+}
+
+// registerReachable is register for a write. If the circuit breaker is open for only some items, it fails those at
+// once. They fail anyway, because their registry keys cannot be read. Waiting for them would use up the deadline before
+// the other items are written.
+func (x *Index) registerReachable(ctx context.Context, keys, taggings []string, ttls []time.Duration) []error {
+	if len(keys) == 1 {
+		return x.register(ctx, keys, taggings, ttls)
+	}
+	failures := make([]error, len(keys))
+	for i, key := range keys {
+		if x.Redis.CircuitOpen(x.registryKey(key)) {
+			failures[i] = x.Node.Unavailable(x.Items.Cache, send.ErrCircuitOpen)
+		}
+	}
+	reachable := succeeded(failures)
+	if len(reachable) == 0 || len(reachable) == len(keys) {
+		return x.register(ctx, keys, taggings, ttls)
+	}
+	results := x.register(ctx, lists.Pick(keys, reachable), lists.Pick(taggings, reachable), lists.Pick(ttls, reachable))
+	for n, i := range reachable {
+		failures[i] = results[n]
+	}
+	return failures
 }
 
 // register adds each item's tags (its tagging) to the Redis key that lists them for all releases, and returns one
