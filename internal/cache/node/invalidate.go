@@ -85,9 +85,10 @@ func (n *Node) WaitPending(ctx context.Context) error {
 	if n.Closed() {
 		return errs.ErrClosed
 	}
+	announcements := n.Remote.PendingAnnouncements.NewWaiter()
 	err := n.Remote.PendingDeletions.Wait(ctx, n.done)
 	if err == nil { // announcements come last, because each deletion queues one
-		err = n.Remote.PendingAnnouncements.Wait(ctx, n.done)
+		err = announcements.Wait(ctx, n.done)
 	}
 	switch {
 	case n.Closed(): // Close sends second deletions early, and may give up others

@@ -37,15 +37,34 @@ type Ticket struct {
 //
 // Wait cannot tell whose invalidation a lost one was. So a loss fails every call that begins before one has reported it.
 func (q *Queue) Wait(ctx context.Context, closed <-chan struct{}) error {
+	return q.NewWaiter().Wait(ctx, closed)
+}
+
+// A Waiter is a call of Wait that has begun, but first waits for something else. It also fails for a loss that another
+// call reports meanwhile.
+type Waiter struct {
+	queue    *Queue
+	reported uint64 // Queue.reportedDrops, when the call began
+}
+
+// NewWaiter begins a call of Wait.
+func (q *Queue) NewWaiter() Waiter {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	reported := q.reportedDrops
+	return Waiter{queue: q, reported: q.reportedDrops}
+}
+
+// Wait is Queue.Wait. It also waits for the invalidations since NewWaiter.
+func (w Waiter) Wait(ctx context.Context, closed <-chan struct{}) error {
+	q := w.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	if q.tickets > 0 {
 		if err := q.awaitPeriod(ctx, closed); err != nil {
 			return err
 		}
 	}
-	if q.drops > reported {
+	if q.drops > w.reported {
 		q.reportedDrops = q.drops
 		return ErrLost
 	}

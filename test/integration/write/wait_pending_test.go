@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	"github.com/go-nearcache/nearcache/internal/redis/pending"
 	"github.com/go-nearcache/nearcache/internal/redis/repeat"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
@@ -135,6 +136,40 @@ func TestWaitPendingCoversTheBus(t *testing.T) {
 			Check(t, client.WaitPending(endedContext(t)))
 		})
 	}
+}
+
+// One call reports the lost announcement while the other still waits for Redis.
+func TestEveryRunningWaitPendingReportsALostAnnouncement(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		const outboxTimeout = 10 * time.Second
+		server, network := StartMemory(t), broadcast.NewNetwork(broadcast.NetworkOptions{})
+		bus, err := broadcast.New(broadcast.Options{Transport: network.Transport(), OutboxTimeout: outboxTimeout})
+		Check(t, err)
+		t.Cleanup(func() { _ = bus.Close(context.Background()) }) // it reports the dropped message too
+		options := OptionsFor(server)
+		options.Bus, options.Tracking = bus, nearcache.Degrade
+		client := Open(t, options)
+		wantLoss := func(call string) {
+			if err := waitPendingFor(t, client, time.Minute); !errors.Is(err, pending.ErrLost) {
+				t.Errorf("the %s call returned %v, want the loss", call, err)
+			}
+		}
+		network.Disconnect()
+		time.Sleep(time.Second)
+
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		Check(t, client.Invalidate(t.Context(), Prefix+"k"))
+		calls.Go(func() { wantLoss("first") })
+		time.Sleep(time.Second)
+
+		server.Kill()
+		_ = client.InvalidatePrefix(t.Context(), Prefix+"other") // stays pending, and needs no announcement
+		calls.Go(func() { wantLoss("second") })
+		time.Sleep(2 * outboxTimeout)
+		network.Connect()
+		server.Refuse(memory.None)
+	})
 }
 
 func TestWaitPendingEndsWithClose(t *testing.T) {
