@@ -115,6 +115,17 @@ func (t *Table[T]) Hedged(name Name, result Finding) (recorded bool) {
 	return true
 }
 
+// AnswerEarly does the comparison of Publish for a loaded result that Redis is still storing. Call it before a reader
+// takes that result. Only the first call counts, because a flight that begins afterwards cannot find an older value.
+func (t *Table[T]) AnswerEarly(f *Flight[T]) {
+	s := t.lock(f.Key)
+	defer s.Unlock()
+	if !f.early && !f.ended {
+		f.early = true
+		t.endUnknown(f)
+	}
+}
+
 // compare applies the rule of this file. The caller holds the lock.
 func (t *Table[T]) compare(f *Flight[T], found Finding) {
 	if t.Ordered {

@@ -39,6 +39,7 @@ type Flight[T any] struct {
 	found    Finding            // see Found
 	expected Finding            // what an earlier flight has answered while readers could join this flight
 	hedged   bool               // a hedged load has answered, so no more readers may join by Token: see Hedged
+	early    bool               // a reader has taken the result before Publish: see AnswerEarly
 	ended    bool
 	removed  bool
 

@@ -114,6 +114,19 @@ func TestOverlapLastsUntilItsLastFlightIsRemoved(t *testing.T) {
 	}
 }
 
+// Many readers may take a result during a slow store. They must not keep later readers from sharing a flight.
+func TestOnlyTheFirstEarlyAnswerInvalidates(t *testing.T) {
+	_, table, storing, _, leads := twoFlights(t)
+	table.AnswerEarly(storing)
+	if !leads(time.Hour) {
+		t.Error("a reader has joined a fetch that may find an older value")
+	}
+	table.AnswerEarly(storing)
+	if leads(time.Hour) {
+		t.Error("a reader has not joined a fetch that began after the first answer")
+	}
+}
+
 func TestAnOvertakenFlightGetsNoNewToken(t *testing.T) {
 	_, table, first, second, _ := twoFlights(t)
 	if table.Renew(first, nil) || !second.Token.Current() {
