@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
+	"github.com/go-nearcache/nearcache/internal/redis/pending"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
@@ -85,7 +86,7 @@ func TestWritesDoNotWaitForAnAbsentBroker(t *testing.T) {
 			defer cancel()
 			return link.Announce(ctx, []string{"key"}, time.Minute)
 		}
-		helping := &Link{Config: Config{Bus: bus, Topic: "topic"}}
+		helping := &Link{Config: Config{Bus: bus, Topic: "topic", NewTicket: pending.New(pending.Config{}).NewTicket}}
 		if err := announce(helping); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the first announcement gave %v, want DeadlineExceeded", err)
 		}

@@ -46,7 +46,8 @@ func TestRueidisSendsAgainWhatWasNotAnswered(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer local.Close()
-	config := dropin.Config{Remote: l2.New(l2.Config{}), Servers: new(servers.Pool)}
+	var unusedCaches struct{ l2.Caches }
+	config := dropin.Config{Remote: l2.New(l2.Config{Caches: unusedCaches}), Servers: new(servers.Pool)}
 	config.Servers.Local = local
 	client := &Client{config: Config{Config: config}, replies: dropin.New(config), servers: config.Servers}
 	through := client.passThroughTo(redis)
