@@ -32,6 +32,7 @@ byte returned;                 /* the newest value that a read has returned */
 typedef Flight {
 	byte result = NONE;    /* once it is published */
 	byte expected = NONE;
+	bool lateJoin;
 	bool unknown
 };
 Flight flight[READERS + 1];
@@ -41,6 +42,8 @@ Flight flight[READERS + 1];
 inline invalidate() { tokens = 0; entry = NONE }
 
 inline startAfresh() { invalidate(); found = NONE }
+
+inline forgetExpected() { flight[me].expected = NONE; flight[me].lateJoin = false }
 
 inline compare(content) {
 	if
@@ -97,7 +100,8 @@ proctype Reader(byte me) {
 		floor = returned;
 		if
 		:: entry != NONE -> got = entry; finish(); goto done
-		:: latest != 0 && current(latest) && flight[latest].result == NONE -> joined = latest; goto wait
+		:: latest != 0 && current(latest) && flight[latest].result == NONE ->
+			joined = latest; flight[joined].lateJoin = (flight[joined].expected != NONE); goto wait
 		:: true -> /* also if it could hit or join: its bound may be too strict */
 			overlap = (latest != 0);
 			if
@@ -111,7 +115,7 @@ proctype Reader(byte me) {
 	};
 	atomic {
 		if
-		:: waits > 0 && flight[me].expected == NONE -> waits--; compare(UNKNOWN); dropReplaced()
+		:: waits > 0 && !flight[me].lateJoin -> waits--; forgetExpected(); compare(UNKNOWN); dropReplaced()
 		:: goto fetch
 		fi
 	};
@@ -139,11 +143,11 @@ fetch:	got = value;
 		compare(got);
 		if
 #ifndef EXPECTED_IGNORED
-		:: flight[me].expected != NONE && flight[me].expected != got -> flight[me].expected = NONE; goto fetch
+		:: flight[me].lateJoin && flight[me].expected != got -> forgetExpected(); goto fetch
 #else
 		:: false
 #endif
-		:: else -> flight[me].expected = NONE
+		:: else -> forgetExpected()
 		fi
 	};
 	if

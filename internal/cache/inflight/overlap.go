@@ -84,12 +84,12 @@ func (t *Table[T]) startAfresh(latest *Flight[T]) {
 // Found records what a flight has found. Call it before that content reaches L1 or a reader.
 //
 // It reports false if the flight must fetch its key again. That happens if an earlier flight has answered with other
-// content during the fetch. A reader may have got that answer, and then joined this flight.
+// content during the fetch, and a reader has joined this flight since. That reader may have got the other answer.
 func (t *Table[T]) Found(f *Flight[T], found Finding) (usable bool) {
 	s := t.lock(f.Key)
 	defer s.Unlock()
-	usable = !f.expected.conflictsWith(found)
-	f.expected = Finding{}
+	usable = !f.lateJoin || f.expected == found
+	f.expected, f.lateJoin = Finding{}, false
 	t.compare(f, found)
 	return usable
 }

@@ -38,6 +38,7 @@ type Flight[T any] struct {
 	overlap  *overlap[T]        // nil while the key has had no other flight at the same time
 	found    Finding            // see Found
 	expected Finding            // what an earlier flight has answered while readers could join this flight
+	lateJoin bool               // a reader has joined since that answer
 	hedged   bool               // a hedged load has answered, so no more readers may join by Token: see Hedged
 	early    bool               // a reader has taken the result before Publish: see AnswerEarly
 	ended    bool
@@ -123,6 +124,7 @@ func (t *Table[T]) Join(name Name, from *servers.Server, notBefore localcache.In
 		byLoad := old.loadBegan != 0 && old.loadBegan >= notBefore && old.loadToken.Current()
 		if !old.ended && (byFetch && !old.hedged || byLoad) {
 			old.wanted = max(old.wanted, wanted)
+			old.lateJoin = old.expected.known()
 			return old, false
 		}
 	}

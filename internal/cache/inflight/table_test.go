@@ -71,22 +71,40 @@ func TestOverlappingFetchesCompareWhatTheyFound(t *testing.T) {
 	for _, early := range findings {
 		for _, late := range findings {
 			for _, inOrder := range []bool{true, false} {
-				_, table, first, second, _ := twoFlights(t)
+				_, table, first, second, leads := twoFlights(t)
 				if !inOrder {
 					first, second = second, first
 				}
 				table.Found(first, early)
+				if leads(time.Hour) {
+					t.Fatal("a reader with a loose bound has not joined")
+				}
 				usable := table.Found(second, late)
 				same := early == late
 				if first.Token.Current() != same || second.Token.Current() != same {
 					t.Errorf("%v, then %v: a token is current: %v", early, late, !same)
 				}
-				// A reader can join the later flight after it has got the earlier flight's answer.
+				// The reader may have got the earlier flight's answer before it joined the later flight.
 				if mayGoBack := inOrder && early.known() && !same; usable == mayGoBack {
 					t.Errorf("%v, then %v, in order: %v: the reply is usable: %v", early, late, inOrder, usable)
 				}
 			}
 		}
+	}
+}
+
+// Readers that began before the other answer may get either value, so they need no second round trip.
+func TestFetchWithoutLaterReadersIsNotRepeated(t *testing.T) {
+	_, table, first, second, leads := twoFlights(t)
+	if leads(time.Hour) {
+		t.Fatal("a reader with a loose bound has not joined")
+	}
+	table.Found(first, Stored("a"))
+	if !table.Found(second, Stored("b")) {
+		t.Error("the flight must fetch its key again")
+	}
+	if !leads(time.Hour) {
+		t.Error("a later reader has joined a fetch that may have found an older value")
 	}
 }
 
