@@ -11,6 +11,32 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
+// No guarantee rests on these uses of the wall clock, by package and file.
+var inWallTime = map[string]string{
+	"rueidisclient/message.go": "UnixMilli", // rueidis's interfaces report expiry in wall time
+	"rueidisclient/store.go":   "UnixMilli",
+	"node/bypass.go":           "UnixNano", // of two bypass settings from two nodes, the later one holds
+	"valuecodec/compare.go":    "Equal",    // times in users' values
+	"valuecodec/foreign.go":    "UnmarshalJSON Parse Format",
+	"heapsize/zone.go":         "In Zone",  // the offset of a zone in a user's value
+	"l2/tombstones.go":         "Unix",     // notes of tagged keys, which outlive their items by an hour for clock skew
+	"conn/ask.go":              "Unix",     // a constant in the past
+	"localcache/instant.go":    "UnixNano", // picks the base of Instants once
+}
+
+func isExempt(file, function string) bool {
+	return slices.Contains(strings.Fields(inWallTime[file]), function)
+}
+
+func TestExemptionCoversOnlyItsFileAndFunctions(t *testing.T) {
+	if !isExempt("heapsize/zone.go", "Zone") {
+		t.Error("a listed use is not exempt")
+	}
+	if isExempt("heapsize/zone.go", "ZoneBounds") || isExempt("heapsize/measure.go", "Zone") {
+		t.Error("another function or file is exempt too")
+	}
+}
+
 // TestOnlyMonotonicTime looks at all uses of package time in what the promises rest on. Differences and comparisons of instants that
 // time.Now gave are made by the monotonic clock, which nobody can step; so is every timer. Whatever else can be done with
 // an instant is of the wall clock, and none of it may occur.
@@ -20,17 +46,6 @@ func TestOnlyMonotonicTime(t *testing.T) {
 		"ParseDuration": true,
 	}
 	allowedMethods := map[string]bool{"Sub": true, "Add": true, "Before": true, "After": true, "Compare": true, "IsZero": true}
-	// No guarantee rests on these uses of the wall clock, by package and file.
-	inWallTime := map[string]string{
-		"rueidisclient/message.go": "UnixMilli", // rueidis's interfaces report expiry in wall time
-		"rueidisclient/store.go":   "UnixMilli",
-		"node/bypass.go":           "UnixNano", // of two bypass settings from two nodes, the later one holds
-		"valuecodec/compare.go":    "Equal",    // times in users' values
-		"valuecodec/foreign.go":    "UnmarshalJSON Parse Format",
-		"l2/tombstones.go":         "Unix",     // notes of tagged keys, which outlive their items by an hour for clock skew
-		"conn/ask.go":              "Unix",     // a constant in the past
-		"localcache/instant.go":    "UnixNano", // picks the base of Instants once
-	}
 
 	loaded, err := packages.Load(&packages.Config{Mode: packages.LoadSyntax}, libraryPackages(t)...)
 	if err != nil {
@@ -54,7 +69,7 @@ func TestOnlyMonotonicTime(t *testing.T) {
 				uses++
 				receiver := function.Signature().Recv()
 				position := p.Fset.Position(name.Pos())
-				if slices.Contains(strings.Fields(inWallTime[p.Name+"/"+filepath.Base(position.Filename)]), name.Name) {
+				if isExempt(p.Name+"/"+filepath.Base(position.Filename), name.Name) {
 					return true
 				}
 				if receiver == nil && !allowed[name.Name] || receiver != nil && isTime(receiver.Type()) && !allowedMethods[name.Name] {
