@@ -21,7 +21,7 @@ func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error,
 	r.Work.More()
 	go func() {
 		defer r.Work.End()
-		<-late
+		<-late //nolint:errcheck // the caller has already failed, and do queues what the node retries
 		ticket.End(written...)
 	}()
 	return background.Cause(ctx)

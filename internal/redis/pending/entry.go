@@ -43,6 +43,7 @@ func NewEntry(gone time.Duration) Entry {
 // Tombstones are the TTLs of a key's two tombstones. 0 means that the tombstone is not needed.
 type Tombstones struct{ Lag, Gone time.Duration }
 
+// AtLeast returns the longer TTL of each kind.
 func (t Tombstones) AtLeast(other Tombstones) Tombstones {
 	return Tombstones{Lag: max(t.Lag, other.Lag), Gone: max(t.Gone, other.Gone)}
 }
