@@ -17,6 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/usercode"
+	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // NewRueidis is rueidis.NewClient with L1 in place of rueidis's own cache: see [Client.Rueidis]. prefixes is
@@ -77,7 +78,8 @@ func NewRueidis(option rueidis.ClientOption, prefixes ...string) (rueidis.Client
 // timeouts default to those of rueidis, or to 2 × RemoteTimeout if that is longer.
 //
 // Starting a Client takes more connections and commands than rueidis.NewClient does. If the start fails while
-// rueidis.NewClient succeeds, the start is retried until Dialer.Timeout has passed.
+// rueidis.NewClient succeeds, the start is retried until Dialer.Timeout has passed. With Sentinel, the start waits for
+// a stalled primary one Dialer.Timeout longer than rueidis does.
 func NewRueidisWithOptions(options Options) (rueidis.Client, error) {
 	prefixes, err := dropin.LiteralPrefixes(options.Prefixes)
 	if err != nil {
@@ -146,11 +148,15 @@ func openLikeRueidis(ctx context.Context, options Options) (*Client, error) {
 		until = until.Add(timeout)
 	}
 	mayRetry := func() bool { return errors.Is(err, ErrUnavailable) && time.Now().Before(until) }
-	if !mayRetry() {
+	plainWaitsLonger := sentinelPrimaryIsDown(options.Redis, err)
+	if !mayRetry() && !plainWaitsLonger {
 		return client, err
 	}
 	if plainErr := tryPlainStart(options.Redis); plainErr != nil {
 		return nil, err
+	}
+	if plainWaitsLonger {
+		until = time.Now().Add(timeout)
 	}
 	backoff := background.Backoff{Max: 200 * time.Millisecond}
 	for mayRetry() {
@@ -158,6 +164,16 @@ func openLikeRueidis(ctx context.Context, options Options) (*Client, error) {
 		client, err = open(ctx, options, true)
 	}
 	return client, err
+}
+
+// sentinelPrimaryIsDown reports whether Open has reached the sentinels, but not their primary. rueidis then dials the
+// primary once for each sentinel, and so outlasts a stall of several dial timeouts.
+func sentinelPrimaryIsDown(option rueidis.ClientOption, err error) bool {
+	link, ok := errors.AsType[*tracking.LinkError](err)
+	if !ok || option.Sentinel.MasterSet == "" {
+		return false
+	}
+	return errors.Is(link.Kind, tracking.ErrLinkDown) && !slices.Contains(option.InitAddress, link.Address)
 }
 
 // watchCredentials returns a flag that is set once a call of AuthCredentialsFn has used half of the dial timeout.
