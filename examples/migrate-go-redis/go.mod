@@ -7,8 +7,8 @@ replace github.com/go-nearcache/nearcache => ../..
 replace github.com/go-nearcache/nearcache/goredis => ../../goredis
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261231201251-03d9d5a4e5e1
-	github.com/go-nearcache/nearcache/goredis v0.0.0-20261231201251-03d9d5a4e5e1
+	github.com/go-nearcache/nearcache v0.0.0-20270101082639-368e730f70b5
+	github.com/go-nearcache/nearcache/goredis v0.0.0-20270101082639-368e730f70b5
 	github.com/redis/go-redis/v9 v9.23.0
 )
 

@@ -11,9 +11,9 @@ replace (
 )
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20261231201251-03d9d5a4e5e1
-	github.com/go-nearcache/nearcache/goredis v0.0.0-20261231201251-03d9d5a4e5e1
-	github.com/go-nearcache/nearcache/test/chaos v0.0.0-20261231201251-03d9d5a4e5e1
+	github.com/go-nearcache/nearcache v0.0.0-20270101082639-368e730f70b5
+	github.com/go-nearcache/nearcache/goredis v0.0.0-20270101082639-368e730f70b5
+	github.com/go-nearcache/nearcache/test/chaos v0.0.0-20270101082639-368e730f70b5
 	github.com/redis/go-redis/v9 v9.23.0
 	github.com/redis/rueidis v1.0.80
 )
