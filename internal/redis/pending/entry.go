@@ -3,6 +3,8 @@ package pending
 import (
 	"context"
 	"time"
+
+	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // An Entry is a key whose deletion or announcement waits in the queue.
@@ -10,7 +12,7 @@ type Entry struct {
 	version int // renewed each time the key is queued again: see Queue.Complete
 	tickets heldTickets
 
-	Denied time.Time // when the ACL last denied the deletion
+	Denied localcache.Instant // when the ACL last denied the deletion, or 0
 
 	// Tombstones are those that the deletion needed when it was queued. Its cache may be closed before the delivery.
 	Tombstones Tombstones

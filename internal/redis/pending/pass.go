@@ -1,6 +1,10 @@
 package pending
 
-import "time"
+import (
+	"time"
+
+	"github.com/go-nearcache/nearcache/localcache"
+)
 
 // A Pass is one round of the retry loop. It tells Config.Deliver what to send.
 type Pass struct{ queue *Queue }
@@ -60,16 +64,16 @@ func (pass Pass) Deny(name string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if p := q.keys[name]; p != nil {
-		p.Denied = time.Now()
+		p.Denied = localcache.Now()
 	} else if p := q.prefixes[name]; p != nil {
-		p.denied = time.Now()
+		p.denied = localcache.Now()
 	}
 }
 
 // skips reports whether a pass should leave out a deletion that the ACL last denied at the given time. During Close,
 // nothing is left out.
-func (q *Queue) skips(denied time.Time) bool {
-	return !denied.IsZero() && !q.IsClosing() && time.Since(denied) < deniedPause
+func (q *Queue) skips(denied localcache.Instant) bool {
+	return denied != 0 && !q.IsClosing() && localcache.Now().Sub(denied) < deniedPause
 }
 
 // Age returns how long the retry loop has been running.

@@ -2,9 +2,9 @@ package pending
 
 import (
 	"strings"
-	"time"
 
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -12,9 +12,9 @@ import (
 type pendingPrefix struct {
 	progress
 	tickets heldTickets
-	version int             // renewed each time the prefix or one of its keys is queued again
-	denied  time.Time       // when the ACL last denied the deletion
-	done    map[string]bool // keys that were already deleted singly, before a read or a write
+	version int                // renewed each time the prefix or one of its keys is queued again
+	denied  localcache.Instant // when the ACL last denied the deletion, or 0
+	done    map[string]bool    // keys that were already deleted singly, before a read or a write
 }
 
 // progress records the cluster slots in which a pending prefix has already been deleted. Without it, each retry would
