@@ -40,6 +40,9 @@ func (s style) race(t *rapid.T) []step {
 	if view := r.of(r.target.cache); r.redis && view.sourced() && view.tagged && oneIn(t, 4) {
 		return r.flapping()
 	}
+	if r.redis && r.of(r.target.cache).tagged && oneIn(t, 6) {
+		return r.lateGeneration()
+	}
 	if r.requiresBus() && oneIn(t, 3) {
 		return r.onBus()
 	}

@@ -24,3 +24,15 @@ func (r race) flapping() []step {
 	}
 	return steps
 }
+
+// lateGeneration generates a write on a node whose L1 still holds the generation that another node has just replaced.
+// The other node has already read the item at its new location.
+func (r race) lateGeneration() []step {
+	return []step{
+		r.aim(step{do: getItem, repeat: 2, every: 100 * ms}, r.node),
+		{after: 300 * ms, do: delayPushes, node: r.node, lasts: 2 * pushDelay},
+		r.aim(step{do: invalidateTag, thenRead: true}, r.node+1),
+		r.aim(step{after: draw(r.t, 20*ms, 60*ms), do: draw(r.t, set, update)}, r.node),
+		r.aim(step{after: 3 * pushDelay, do: getItem}, r.node),
+	}
+}
