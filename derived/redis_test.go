@@ -138,8 +138,9 @@ func TestAMirroredInputFollowsAllPrimaries(t *testing.T) {
 	awaitKept(t, pages, key, "-")
 }
 
+// The test is not parallel, because replication passes a proxy in this process. Beside tests that only compute, the
+// replica can lag too far for a node to follow it.
 func TestInputsFromReplicas(t *testing.T) {
-	t.Parallel()
 	for name, start := range map[string]func(*testing.T, int, func(*Replicated, *nearcache.Options)) *Replicated{"read": StartReplicated, "followed": StartFollowing} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
