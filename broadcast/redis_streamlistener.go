@@ -61,7 +61,7 @@ func (l *streamListener) mustVerify() bool {
 	return l.verify
 }
 
-// takeTail delivers the result of a blocking XREAD, except for entries that a concurrent fence has already delivered.
+// takeTail delivers the result of a plain XREAD, except for entries that a concurrent fence has already delivered.
 // doubtful means that earlier entries may have been trimmed. takeTail then delivers nothing, and the next read checks
 // for a loss.
 func (l *streamListener) takeTail(from streamCursor, data, control []rueidis.XRangeSlice, doubtful bool) {
@@ -75,7 +75,7 @@ func (l *streamListener) takeTail(from streamCursor, data, control []rueidis.XRa
 	}
 }
 
-// takeVerified delivers the result of readCounted. It discards the result if a concurrent fence has changed the
+// takeVerified delivers a countedRead. It discards the result if a concurrent fence has changed the
 // listener's position since from.
 func (l *streamListener) takeVerified(from streamCursor, read countedRead) {
 	l.mu.Lock()
