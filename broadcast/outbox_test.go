@@ -1,6 +1,7 @@
 package broadcast_test
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"strings"
@@ -52,4 +53,69 @@ func TestRefusedMessagesLeaveTheByteLimit(t *testing.T) {
 		enqueue(2000, broadcast.ErrOutboxFull) // for its size
 		enqueue(500, nil)
 	})
+}
+
+// abandonable queues a message with Publish. The returned function makes that call give up.
+func abandonable(t *testing.T, bus *broadcast.Bus, payload string) (abandon func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	result := make(chan error, 1)
+	go func() { result <- bus.Publish(ctx, broadcast.Message{Topic: "topic", Payload: []byte(payload)}) }()
+	synctest.Wait()
+	return func() {
+		t.Helper()
+		cancel()
+		if err := <-result; !errors.Is(err, context.Canceled) {
+			t.Fatalf("Publish of %q: %v, want the context's error", payload, err)
+		}
+	}
+}
+
+// The broker hangs, so no retry looks at the queue.
+func TestAbandonedMessageFreesItsRoomAtOnce(t *testing.T) {
+	for name, c := range map[string]struct {
+		abandoned []int
+		inFrame   bool // the calls give up while their messages are in a frame, which is then refused as too large
+		want      string
+	}{
+		"first":         {abandoned: []int{0}, want: "-bc+"},
+		"middle":        {abandoned: []int{1}, want: "-ac+"},
+		"last":          {abandoned: []int{2}, want: "-ab+"},
+		"all":           {abandoned: []int{1, 2, 0}, want: "-+++"},
+		"refused frame": {abandoned: []int{1}, inFrame: true, want: "-ac++"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
+				g, publisher, r := gatedPair(t, broadcast.Options{Heartbeat: time.Minute, OutboxMessages: 4})
+				answer := func(err error) {
+					g.gate <- err
+					synctest.Wait()
+				}
+				go publish(t, publisher, "-")
+				synctest.Wait()
+				abandon := []func(){abandonable(t, publisher, "a"), abandonable(t, publisher, "b"), abandonable(t, publisher, "c")}
+				if c.inFrame {
+					answer(nil)
+				}
+				for _, i := range c.abandoned {
+					abandon[i]()
+				}
+				if c.inFrame {
+					answer(broadcast.ErrTooLarge)
+				}
+				for range 10 { // only those that find room arrive
+					_ = publisher.Enqueue(t.Context(), broadcast.Message{Topic: "topic", Payload: []byte("+")})
+				}
+				for range 3 {
+					answer(nil)
+				}
+				var got []byte
+				for _, m := range r.Messages() {
+					got = append(got, m.Payload...)
+				}
+				if string(got) != c.want || len(r.Gaps()) > 0 {
+					t.Errorf("got %q and the gaps %v, want %q and none", got, r.Gaps(), c.want)
+				}
+			})
+		})
+	}
 }
