@@ -26,6 +26,11 @@ type session struct {
 	conn    *connection
 	channel *amqp.Channel
 
+	// These fields are nil until deliver starts.
+	deliveries <-chan amqp.Delivery
+	acks       *acknowledger
+	quiet      *time.Timer // fires after markTimeout without a delivery
+
 	waiting   int      // how many messages that were queued at the session's start have not arrived
 	uncounted bool     // the queue's length is unknown, and it may still deliver to the previous connection
 	end       *endMark // while uncounted, the message whose arrival shows that the node has caught up
@@ -186,10 +191,11 @@ func (s *session) consume() (<-chan amqp.Delivery, error) {
 // closed.
 func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 	closes := s.channel.NotifyClose(make(chan *amqp.Error, 1))
-	acks := newAcknowledger(s.channel)
-	defer acks.timer.Stop()
-	quiet := time.NewTimer(markTimeout)
-	defer quiet.Stop()
+	s.deliveries = deliveries
+	s.acks = newAcknowledger(s.channel)
+	defer s.acks.timer.Stop()
+	s.quiet = time.NewTimer(markTimeout)
+	defer s.quiet.Stop()
 	rebind := time.NewTimer(rebindDelay)
 	defer rebind.Stop()
 	s.last, s.missing = "", cmp.Or(s.missing, s.last)
@@ -206,21 +212,9 @@ func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 			if !ok {
 				return s.ended(closes)
 			}
-			quiet.Reset(markTimeout)
-			switch {
-			case d.Type == markType:
-				s.takeMark(d)
-			case isBusID(d.MessageId):
-				s.take(d)
-				acks.add(d)
-			default:
-				s.takePlain(d)
-			}
-			if s.waiting--; s.waiting == 0 {
-				s.caughtUp()
-			}
-		case <-acks.timer.C:
-			acks.flush()
+			s.dispatch(d)
+		case <-s.acks.timer.C:
+			s.acks.flush()
 		case <-s.changed:
 			if err := s.reconcile(); err != nil {
 				return err
@@ -232,7 +226,7 @@ func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 			}
 			s.verifyEchoes()
 			rebind.Reset(rebindDelay)
-		case <-quiet.C:
+		case <-s.quiet.C:
 			if s.waiting > 0 { // the messages counted at the start never arrive if the queue has dropped them
 				queue, err := s.inspect()
 				if err != nil {
@@ -244,11 +238,28 @@ func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 				s.waiting = 0
 				s.caughtUp()
 			}
-			quiet.Reset(markTimeout)
+			s.quiet.Reset(markTimeout)
 		case <-s.ctx.Done():
 			_, _ = s.channel.QueueDelete(s.queue, false, false, false) // if this fails, the queue expires
 			return broadcast.ErrClosed
 		}
+	}
+}
+
+// dispatch handles one delivery.
+func (s *session) dispatch(d amqp.Delivery) {
+	s.quiet.Reset(markTimeout)
+	switch {
+	case d.Type == markType:
+		s.takeMark(d)
+	case isBusID(d.MessageId):
+		s.take(d)
+		s.acks.add(d)
+	default:
+		s.takePlain(d)
+	}
+	if s.waiting--; s.waiting == 0 {
+		s.caughtUp()
 	}
 }
 
