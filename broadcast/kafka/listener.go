@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -167,7 +168,8 @@ func (l *listener) take(r *kgo.Record) {
 	l.next.Store(r.Offset + 1)
 	l.readUpTo(r.LeaderEpoch, r.Offset+1)
 	if !r.Attrs.IsControl() {
-		l.receiver.Frame(r.Value)
+		// The value is a slice of the fetch response. A queued message must not keep that whole response in memory.
+		l.receiver.Frame(bytes.Clone(r.Value))
 	}
 }
 

@@ -3,10 +3,12 @@ package kafka
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -58,6 +60,32 @@ func TestHoles(t *testing.T) {
 	r.expect(t, "trimmed", "103")
 	if l.next.Load() != 104 {
 		t.Errorf("the position is %d, want 104", l.next.Load())
+	}
+}
+
+// keeper retains the latest frame, as the queue of a busy handler does.
+type keeper struct {
+	recorder
+	frame []byte
+}
+
+func (k *keeper) Frame(data []byte) { k.frame = data }
+
+func TestFrameDoesNotRetainItsFetchResponse(t *testing.T) {
+	l, _ := testListener()
+	receiver := new(keeper)
+	l.receiver = receiver
+	response := make([]byte, 1<<20)
+	size := copy(response, "ada")
+	retained := weak.Make(&response[0])
+
+	l.take(&kgo.Record{Offset: 100, Value: response[:size:size]})
+	runtime.GC()
+	if retained.Value() != nil {
+		t.Error("the frame keeps its fetch response in memory")
+	}
+	if string(receiver.frame) != "ada" {
+		t.Errorf("the frame is %q, want ada", receiver.frame)
 	}
 }
 
