@@ -246,6 +246,25 @@ func (s *session) deliver(deliveries <-chan amqp.Delivery) error {
 	}
 }
 
+// deliverDuring runs a request to the broker, and handles deliveries until it returns. Each request takes several round
+// trips. If deliveries waited for those of many topics, this node's own messages would seem lost: see verifyEchoes.
+// request runs on another goroutine, and may use only the connection and the queue's name.
+func (s *session) deliverDuring(request func() error) error {
+	done := make(chan error, 1)
+	go func() { done <- request() }()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case d, ok := <-s.deliveries:
+			if !ok {
+				return <-done // deliver reports why the deliveries have ended
+			}
+			s.dispatch(d)
+		}
+	}
+}
+
 // dispatch handles one delivery.
 func (s *session) dispatch(d amqp.Delivery) {
 	s.quiet.Reset(markTimeout)
@@ -349,7 +368,7 @@ func (s *session) reconcile() error {
 			continue
 		}
 		delete(s.bound, exchange)
-		err := s.conn.do(func(channel *amqp.Channel) error { return channel.QueueUnbind(s.queue, "", exchange, nil) })
+		err := s.deliverDuring(func() error { return s.unbind(exchange) })
 		if err != nil && s.conn.IsClosed() {
 			return err
 		}
@@ -359,7 +378,7 @@ func (s *session) reconcile() error {
 			delete(s.bound, l.exchange)
 		}
 		if !s.bound[l.exchange] {
-			switch err := s.bind(l.exchange); {
+			switch err := s.bindListener(l); {
 			case err == nil:
 				s.rebound(l)
 			case s.conn.IsClosed():
@@ -372,17 +391,42 @@ func (s *session) reconcile() error {
 		if started, _ := l.Status(); !started && s.bound[l.exchange] {
 			l.Flowing(broadcast.Resumed)
 		}
-		if number, ok := l.overdue(); ok {
-			queue, err := s.inspect()
-			if err != nil {
-				return err
-			}
-			if queue.Messages == 0 && !s.uncounted {
-				l.await(number)
-			}
+		if err := s.checkBinding(l); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// checkBinding starts the timeout for this node's own message, if that message is overdue and the queue is empty.
+func (s *session) checkBinding(l *fanoutListener) error {
+	number, ok := l.overdue()
+	if !ok {
+		return nil
+	}
+	countIsReliable := !s.uncounted
+	var queue amqp.Queue
+	err := s.deliverDuring(func() (err error) {
+		queue, err = s.inspect()
+		return err
+	})
+	if err == nil && countIsReliable && queue.Messages == 0 {
+		l.await(number)
+	}
+	return err
+}
+
+// bindListener binds the queue to a listener's exchange. Deliveries wait while a lost binding is restored, because the
+// listener must learn of the loss before it gets newer messages.
+func (s *session) bindListener(l *fanoutListener) error {
+	if started, _ := l.Status(); started {
+		return s.bind(l.exchange)
+	}
+	return s.deliverDuring(func() error { return s.bind(l.exchange) })
+}
+
+func (s *session) unbind(exchange string) error {
+	return s.conn.do(func(channel *amqp.Channel) error { return channel.QueueUnbind(s.queue, "", exchange, nil) })
 }
 
 func (s *session) bind(exchange string) error {
