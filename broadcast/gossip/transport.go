@@ -49,12 +49,12 @@ type Transport struct {
 	ctx      context.Context
 	stop     context.CancelFunc
 	running  sync.WaitGroup
-	live     chan struct{}     // closed when this node has joined, or has started alone
-	news     background.Signal // wakes the goroutine of maintain, because work may be due
-	found    chan struct{}     // wakes the initial join when a member appears or answers
-	wants    chan []byte       // the queue of other members' retransmission requests
-	streams  chan struct{}     // a semaphore that limits concurrent TCP sends
-	meetings chan struct{}     // a semaphore for the TCP sends that first exchange member lists
+	live     chan struct{}      // closed when this node has joined, or has started alone
+	news     background.Signal  // wakes the goroutine of maintain, because work may be due
+	found    chan struct{}      // wakes the initial join when a member appears or answers
+	wants    chan repairRequest // the queue of other members' retransmission requests
+	streams  chan struct{}      // a semaphore that limits concurrent TCP sends
+	meetings chan struct{}      // a semaphore for the TCP sends that first exchange member lists
 	closing  sync.Once
 	gone     chan struct{} // closed when Close has finished
 
@@ -81,6 +81,8 @@ type Transport struct {
 	checkAt   time.Time       // when a few members are next probed for reachability
 	lag       time.Duration   // an estimate of how long members take to acknowledge
 	owed      map[string]bool // the members that await this node's acknowledgement; true: over TCP
+
+	transfers map[flow]transfer // the latest answer over TCP of each flow
 
 	places     map[netip.AddrPort]*place // the addresses to which the seeds resolve
 	unresolved map[string]error          // the DNS error of each seed that does not resolve
@@ -155,11 +157,13 @@ func newTransport(options Options) *Transport {
 		options: options,
 		name:    options.Name + "-" + hex.EncodeToString(suffix[:]),
 		live:    make(chan struct{}), news: make(chan struct{}, 1), found: make(chan struct{}, 1), gone: make(chan struct{}),
-		wants: make(chan []byte, maxWants), streams: make(chan struct{}, maxStreams), meetings: make(chan struct{}, maxMeetings),
+		wants:   make(chan repairRequest, maxWants),
+		streams: make(chan struct{}, maxStreams), meetings: make(chan struct{}, maxMeetings),
 		listeners: make(map[string]*listener), senders: make(map[string]*sender),
 		peers: make(map[string]*peer), deaf: make(map[string]*peer), lost: make(map[string]*loss), owed: make(map[string]bool),
 		places: make(map[netip.AddrPort]*place), seeds: seedsOf(options), strict: true,
 		sent: newStore(options.RetainBytes), received: newStore(options.RetainBytes),
+		transfers: make(map[flow]transfer),
 	}
 }
 
