@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -206,6 +207,25 @@ func (r *busRoute) freeze(on bool) {
 		case !on && r.thawed != nil:
 			close(r.thawed)
 			r.thawed = nil
+		}
+	})
+}
+
+// loseOlderFrames drops each waiting frame of a publisher that a later frame of it follows. Only the sequence numbers
+// reveal that loss. They do so before the reply to any fence, so the guarantees hold.
+func (r *busRoute) loseOlderFrames(origin string) {
+	r.change(func() {
+		followed := false
+		for i, d := range slices.Backward(r.inFlight) {
+			switch {
+			case d.frame == nil:
+				followed = false
+			case !bytes.Contains(d.frame, []byte(origin)):
+			case followed:
+				r.inFlight = slices.Delete(r.inFlight, i, i+1)
+			default:
+				followed = true
+			}
 		}
 	})
 }

@@ -5,6 +5,9 @@ import "slices"
 // onBus generates a race in which one node's bus fails, another node's write misses it, and reads follow until after the fault. The writer's own
 // bus may be the one that fails, and then its announcement is pending.
 func (r race) onBus() []step {
+	if r.nodes > 2 && oneIn(r.t, 2) {
+		return r.mergedGaps()
+	}
 	fault := r.event(r.t, draw(r.t, lagBus, cutLink, cutLink, lagBus, loseMessages, freezeLink, refuseMessages), r.node+draw(r.t, 0, 0, 1))
 	fault.after, fault.lasts = 300*ms, draw(r.t, 300*ms, 1500*ms)
 	if fault.do == lagBus {
@@ -19,4 +22,22 @@ func (r race) onBus() []step {
 	}
 	reads := step{after: first, do: getItem, level: draw(r.t, r.levels...), bound: draw(r.t, "", fresh, bounded, afterFence), repeat: 3, every: 210 * ms}
 	return slices.Concat(r.state(), []step{fault, write, r.aim(reads, r.node)})
+}
+
+// mergedGaps generates a race in which a node loses the announcements of two writers. Their next messages reveal both
+// holes at once, and only the merged gap ends the node's old value.
+func (r race) mergedGaps() []step {
+	fault := step{after: 300 * ms, do: freezeLink, node: r.node, lasts: draw(r.t, 300*ms, 1500*ms), trimmed: true}
+	steps := append(r.state(), fault)
+	for _, writer := range []int{r.node + 1, r.node + 2} {
+		lost, next := r.writeOn(writer), r.writeOn(writer)
+		lost.after, next.after = 20*ms, 60*ms
+		next.key, next.keys = (r.target.key+1)%hotKeys, 0
+		steps = append(steps, lost, next)
+	}
+	reads := step{
+		after: fault.lasts - 200*ms, // the first read may wait for a fence while the gaps arrive
+		do:    getItem, level: draw(r.t, r.levels...), bound: draw(r.t, "", fresh, bounded, afterFence), repeat: 3, every: 210 * ms,
+	}
+	return append(steps, r.aim(reads, r.node))
 }

@@ -43,7 +43,7 @@ type step struct {
 	every   time.Duration // the time between their starts
 	lasts   time.Duration // how long a fault or a setting stays
 	down    time.Duration // how long Redis is unreachable after it has lost writes
-	trimmed bool          // after a cut under RequireBus, the broker does not replay what the node has missed
+	trimmed bool          // under RequireBus, a cut loses what the node has missed, and a freeze all but each publisher's last frame
 
 	overflows bool // during a cut, the node's queue of pending invalidations overflows
 }
