@@ -14,10 +14,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
-// A flakyLink is the transport of a node with one topic. It can drop the node's frames, and it resubscribes late.
+// A flakyLink is a transport that can drop the frames for its node, and that resubscribes late.
 type flakyLink struct {
 	broadcast.Fencer
-	receiver broadcast.Receiver
 	backoff  time.Duration // from the broker's return to the closed gap
 	dropping atomic.Bool
 }
@@ -27,25 +26,29 @@ func newFlakyLink(network *broadcast.Network, backoff time.Duration) *flakyLink 
 }
 
 func (l *flakyLink) Listen(ctx context.Context, topic string, receiver broadcast.Receiver) (broadcast.Listener, error) {
-	l.receiver = receiver
-	return l.Fencer.Listen(ctx, topic, l)
+	return l.Fencer.Listen(ctx, topic, flakyReceiver{receiver, l})
 }
 
-func (l *flakyLink) Frame(data []byte) {
-	if !l.dropping.Load() {
-		l.receiver.Frame(data)
+type flakyReceiver struct {
+	broadcast.Receiver
+	link *flakyLink
+}
+
+func (r flakyReceiver) Frame(data []byte) {
+	if !r.link.dropping.Load() {
+		r.Receiver.Frame(data)
 	}
 }
 
-func (l *flakyLink) Gap(gap broadcast.Gap) {
+func (r flakyReceiver) Gap(gap broadcast.Gap) {
 	if gap.Open {
-		l.dropping.Store(true)
-		l.receiver.Gap(gap)
+		r.link.dropping.Store(true)
+		r.Receiver.Gap(gap)
 		return
 	}
-	time.AfterFunc(l.backoff, func() {
-		l.dropping.Store(false)
-		l.receiver.Gap(gap)
+	time.AfterFunc(r.link.backoff, func() {
+		r.link.dropping.Store(false)
+		r.Receiver.Gap(gap)
 	})
 }
 
