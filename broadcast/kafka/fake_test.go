@@ -5,6 +5,7 @@ package kafka_test
 import (
 	"bytes"
 	"context"
+	"math"
 	"net"
 	"strconv"
 	"sync/atomic"
@@ -76,6 +77,11 @@ func (c *fakeCluster) Start(t testing.TB) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// Kafka answers for every partition of a Fetch, but kfake omits those that follow once MaxBytes is reached.
+	live.ControlKey(kmsg.Fetch.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
+		r.(*kmsg.FetchRequest).MaxBytes = math.MaxInt32
+		return nil, nil, false
+	})
 	c.live = live
 }
 
