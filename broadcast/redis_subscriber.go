@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -273,11 +274,13 @@ func (c *subscriberConn) Read(b []byte) (int, error) {
 
 // read processes incoming messages and replies until the connection ends.
 func (c *subscriberConn) read(from *bufio.Reader) error {
+	elements := make([]resp.Value, 3) // of a push
 	for {
-		value, err := resp.Read(from, math.MaxInt32)
+		value, err := resp.ReadInto(from, math.MaxInt32, elements)
 		if err == nil {
 			err = c.handle(value)
 		}
+		clear(elements) // let the garbage collector free the frame
 		if err != nil {
 			return fmt.Errorf("broadcast: the subscriber connection to Redis has failed: %w", err)
 		}
@@ -314,6 +317,7 @@ func (c *subscriberConn) handle(value resp.Value) error {
 	if !awaited {
 		return cmp.Or(refusal, errOutOfStep)
 	}
+	value.Elements = slices.Clone(value.Elements) // read reuses them
 	c.pending[0].answered(value, refusal)
 	c.pending = c.pending[1:]
 	return nil

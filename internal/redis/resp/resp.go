@@ -3,18 +3,24 @@ package resp
 
 import (
 	"bufio"
-	"bytes"
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
+	"strings"
 )
 
 // ErrSyntax is wrapped by the error for input that is not RESP or exceeds a limit. Other errors come from the
 // connection.
 var ErrSyntax = errors.New("does not speak the protocol of Redis")
 
-const maxDepth = 1024
+const (
+	maxDepth = 1024
+	// maxChunk is the most bytes that are allocated before they have arrived, so that a false length in a header cannot
+	// exhaust the memory. A longer string is copied twice.
+	maxChunk = 1 << 20
+)
 
 // A Value is a decoded message. A null has the Kind '_' in both protocol versions.
 type Value struct {
@@ -35,28 +41,32 @@ func AppendCommand(b []byte, words ...string) []byte {
 // Read decodes the next message. No string may have more than limit bytes, and no aggregate more than limit entries.
 // Attributes are skipped.
 func Read(from *bufio.Reader, limit int) (Value, error) {
+	return ReadInto(from, limit, nil)
+}
+
+// ReadInto is Read, but stores the message's Elements in spare if they fit. Their strings are new, and may be kept.
+func ReadInto(from *bufio.Reader, limit int, spare []Value) (Value, error) {
 	d := decoder{from: from, limit: limit}
-	return d.value(0)
+	return d.value(0, spare)
 }
 
 // ReadFrame returns the next message as it is on the wire. With an error it returns the bytes that it has consumed.
 func ReadFrame(from *bufio.Reader) ([]byte, error) {
-	d := decoder{from: from, limit: math.MaxInt / 4}
-	_, err := d.value(0)
-	return d.raw.Bytes(), err
+	d := decoder{from: from, limit: math.MaxInt / 4, keepsRaw: true}
+	_, err := d.value(0, nil)
+	return d.raw, err
 }
 
-// A decoder reads one message. It allocates only for bytes that have arrived, so a false length in a header cannot
-// exhaust the memory.
+// A decoder reads one message.
 type decoder struct {
-	from  *bufio.Reader
-	limit int
-	raw   bytes.Buffer
+	from     *bufio.Reader
+	limit    int
+	keepsRaw bool
+	raw      []byte // the consumed bytes, if keepsRaw is set
 }
 
-func (d *decoder) value(depth int) (Value, error) {
-	line, err := d.from.ReadString('\n')
-	d.raw.WriteString(line)
+func (d *decoder) value(depth int, spare []Value) (Value, error) {
+	line, err := d.line()
 	if err != nil {
 		return Value{}, err
 	}
@@ -67,9 +77,9 @@ func (d *decoder) value(depth int) (Value, error) {
 	kind, text := line[0], line[1:len(line)-2]
 	switch kind {
 	case '+', '-', ':', '_', '#', ',', '(':
-		return Value{Kind: kind, Text: text}, nil
+		return Value{Kind: kind, Text: string(text)}, nil
 	}
-	n, err := strconv.Atoi(text)
+	n, err := strconv.Atoi(string(text))
 	switch {
 	case err != nil || n < -1 || n > d.limit:
 		return invalid()
@@ -80,33 +90,77 @@ func (d *decoder) value(depth int) (Value, error) {
 	}
 	switch kind {
 	case '$', '=', '!':
-		start := d.raw.Len()
-		for rest := n + len("\r\n"); rest > 0; {
-			part, err := d.from.Peek(min(rest, max(d.from.Buffered(), 1)))
-			if err != nil {
-				return Value{}, err
-			}
-			d.raw.Write(part)
-			rest -= len(part)
-			_, _ = d.from.Discard(len(part)) // cannot fail, because the bytes are buffered
-		}
-		return Value{Kind: kind, Text: string(d.raw.Bytes()[start : start+n])}, nil
+		return d.bulk(kind, n)
 	case '%', '|':
 		n *= 2
 	case '*', '~', '>':
 	default:
 		return invalid()
 	}
-	v := Value{Kind: kind, Elements: make([]Value, 0, min(n, 16))}
+	if spare == nil {
+		spare = make([]Value, 0, min(n, 16))
+	}
+	v := Value{Kind: kind, Elements: spare[:0]}
 	for range n {
-		element, err := d.value(depth + 1)
+		element, err := d.value(depth+1, nil)
 		if err != nil {
 			return Value{}, err
 		}
 		v.Elements = append(v.Elements, element)
 	}
 	if kind == '|' {
-		return d.value(depth + 1)
+		return d.value(depth+1, nil)
 	}
 	return v, nil
+}
+
+// line consumes a line with its ending. The result is valid until the next read.
+func (d *decoder) line() ([]byte, error) {
+	line, err := d.from.ReadSlice('\n')
+	if errors.Is(err, bufio.ErrBufferFull) {
+		start := slices.Clone(line)
+		line, err = d.from.ReadBytes('\n')
+		line = append(start, line...)
+	}
+	d.keep(line)
+	return line, err
+}
+
+// bulk consumes a string of n bytes, and its line ending.
+func (d *decoder) bulk(kind byte, n int) (Value, error) {
+	chunks := make([]string, 0, 1)
+	for rest := n; rest > 0; rest -= maxChunk {
+		size := min(rest, maxChunk)
+		var chunk strings.Builder
+		chunk.Grow(size)
+		if err := d.consume(size, func(part []byte) { chunk.Write(part) }); err != nil {
+			return Value{}, err
+		}
+		chunks = append(chunks, chunk.String())
+	}
+	if err := d.consume(len("\r\n"), func([]byte) {}); err != nil {
+		return Value{}, err
+	}
+	return Value{Kind: kind, Text: strings.Join(chunks, "")}, nil // Join does not copy a single chunk
+}
+
+// consume passes the next n bytes to use, as they arrive.
+func (d *decoder) consume(n int, use func(part []byte)) error {
+	for n > 0 {
+		part, err := d.from.Peek(min(n, max(d.from.Buffered(), 1)))
+		if err != nil {
+			return err
+		}
+		use(part)
+		d.keep(part)
+		n -= len(part)
+		_, _ = d.from.Discard(len(part)) // cannot fail, because the bytes are buffered
+	}
+	return nil
+}
+
+func (d *decoder) keep(consumed []byte) {
+	if d.keepsRaw {
+		d.raw = append(d.raw, consumed...)
+	}
 }

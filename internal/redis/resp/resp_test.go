@@ -4,7 +4,9 @@ import (
 	"bufio"
 	"errors"
 	"io"
+	"math"
 	"reflect"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -34,6 +36,9 @@ func TestRead(t *testing.T) {
 		if got, err := Read(trickle(message), 8); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("Read(%q) = %+v, %v; want %+v", message, got, err, want)
 		}
+		if got, err := ReadInto(trickle(message), 8, []Value{{Text: "old"}}); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("ReadInto(%q) = %+v, %v; want %+v", message, got, err, want)
+		}
 		if got, err := ReadFrame(trickle(message + "+next\r\n")); err != nil || string(got) != message {
 			t.Errorf("ReadFrame(%q) = %q, %v", message, got, err)
 		}
@@ -52,6 +57,36 @@ func TestReadRejectsInvalidInput(t *testing.T) {
 	} {
 		if _, err := Read(trickle(message), 8); !errors.Is(err, ErrSyntax) {
 			t.Errorf("Read(%.20q): %v, want ErrSyntax", message, err)
+		}
+	}
+}
+
+func TestReadBeyondTheBuffer(t *testing.T) {
+	for _, size := range []int{5000, maxChunk, maxChunk + 1, 2*maxChunk + 7} {
+		text := strings.Repeat("0123456", size/7+1)[:size]
+		message := "*2\r\n" + string(AppendCommand(nil, text)) + "+" + text + "\r\n"
+		from := bufio.NewReader(strings.NewReader(message + message))
+		got, err := Read(from, size)
+		if err != nil || got.Elements[0].Elements[0].Text != text || got.Elements[1].Text != text {
+			t.Errorf("Read changes a string or a line of %d bytes: %v", size, err)
+		}
+		if raw, err := ReadFrame(from); err != nil || string(raw) != message {
+			t.Errorf("ReadFrame changes a string or a line of %d bytes: %v", size, err)
+		}
+	}
+}
+
+func TestReadAllocatesLittle(t *testing.T) {
+	for name, message := range map[string]string{
+		"a string is copied once":        string(AppendCommand(nil, strings.Repeat("x", maxChunk))),
+		"a false length is not believed": "$1000000000\r\nx",
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, _ = Read(bufio.NewReader(strings.NewReader(message)), math.MaxInt32)
+		runtime.ReadMemStats(&after)
+		if got := after.TotalAlloc - before.TotalAlloc; got > maxChunk*3/2 {
+			t.Errorf("%s: %d bytes allocated, want about %d", name, got, maxChunk)
 		}
 	}
 }
