@@ -63,10 +63,23 @@ func (p *Pinned) sendWithRoleCheck(
 		p.avoidsRole.Store(true)
 		replies[0] = conns.redis.Do(ctx, b.Hello().Build())
 	}
-	role, _ := replies[0].ToAny()
-	if reply.ParseRole(role).NotPrimary() { // a server that reports no role counts as a primary
+	if roleIn(replies[0]).NotPrimary() { // a server that reports no role counts as a primary
 		p.onReadOnly(conns, ErrNotPrimary)
 		return FailAll(&DialError{ErrNotPrimary}, len(commands))
 	}
 	return replies[1:]
+}
+
+// roleIn returns the role in a reply of ROLE or HELLO. It does not convert a primary's reply of ROLE, which would
+// allocate for each of its fields and replicas.
+func roleIn(result rueidis.RedisResult) reply.Role {
+	if message, _ := result.ToMessage(); message.IsArray() {
+		if fields, _ := message.ToArray(); len(fields) > 0 {
+			if name, _ := fields[0].ToString(); reply.Role(name) == reply.Primary {
+				return reply.Primary
+			}
+		}
+	}
+	decoded, _ := result.ToAny()
+	return reply.ParseRole(decoded)
 }
