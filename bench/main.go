@@ -67,6 +67,7 @@ var suites = []suite{
 	{"trackers", figures(trackers)},
 	{"fleet", figures(fleets)},
 	{"loss", figures(losses)},
+	{"bus", busMessages},
 	{buildSuite, builds},
 }
 
@@ -84,6 +85,8 @@ func main() {
 	switch cell := os.Getenv(cellVariable); {
 	case cell != "":
 		err = serveFleet(ctx, cell)
+	case os.Getenv(busVariable) != "":
+		err = serveBus(ctx)
 	case os.Getenv(writesVariable) != "" || os.Getenv(readsVariable) != "" || os.Getenv(shopVariable) != "":
 		err = serveTurns(ctx)
 	default:

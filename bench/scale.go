@@ -20,7 +20,7 @@ var (
 			"service: the parts and libraries, such as steady,cold,nearcache,aside,plain,aside-goccy\n"+
 			"build: the contenders and numbers of types, such as cache,sturdyc,1,5")
 	baselineFlag = flag.String("baseline", "",
-		"scale, service, writes: other builds of this program, separated by commas, to compare nearcache with")
+		"bus, scale, service, writes: other builds of this program, separated by commas, to compare nearcache with")
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-var profilesFlag = flag.String("profiles", "", "service: a directory for the CPU profile of each round")
+var profilesFlag = flag.String("profiles", "", "bus, service: a directory for the CPU profile of each round")
 
 // A steadyScenario is a share of writes, and nearcache's target as a multiple of rueidisaside's requests a second.
 type steadyScenario struct{ writes, lead float64 }
