@@ -150,12 +150,8 @@ fetch:	got = value;
 		:: else -> forgetExpected()
 		fi
 	};
-	if
-	:: atomic { fill(); dropReplaced() };
-	   atomic { flight[me].result = got; finish() }
-	:: atomic { !replaces -> flight[me].result = got; finish() }; /* a batch answers before it has its TTLs */
-	   atomic { fill() }
-	fi;
+	atomic { fill(); dropReplaced() };
+	atomic { flight[me].result = got; finish() };
 
 remove:	atomic {
 		running--;
