@@ -14,25 +14,31 @@
 #ifndef WAITS
 #define WAITS 1   /* flights that find a lease, and then fetch again or load */
 #endif
+#ifndef OUTAGES
+#define OUTAGES 0 /* flights that get no reply, and then load without a lease */
+#endif
 
 #define NONE 255
+#define OUTAGE 253
 #define UNKNOWN 254
 
 byte value;                    /* in Redis */
 bool due;                      /* a push is under way */
-byte tokens;                   /* a bit for each flight whose token is current */
+byte tokens;                   /* a bit for each flight whose token is current; bit 0 is that of the load without a lease */
 byte entry = NONE;             /* in L1 */
 byte latest;                   /* the flight in the table; 0 is none */
 byte running;                  /* the flights that have not been removed */
 bool overlap;                  /* the flight in the table has overtaken another */
 byte found = NONE;             /* what any of the flights has found last */
-byte waits = WAITS;
+byte waits = WAITS, outages = OUTAGES;
+bool loading;                  /* a load without a lease has claimed the key */
 byte returned;                 /* the newest value that a read has returned */
 
 typedef Flight {
 	byte result = NONE;    /* once it is published */
 	byte expected = NONE;
 	bool lateJoin;
+	bool closed;
 	bool unknown
 };
 Flight flight[READERS + 1];
@@ -57,9 +63,16 @@ inline compare(content) {
 	found = content;
 	flight[me].unknown = (content == UNKNOWN);
 	if
-	:: latest != me && content != UNKNOWN && current(latest) -> flight[latest].expected = content
+	:: latest != me && content < OUTAGE && current(latest) -> flight[latest].expected = content
 	:: else
 	fi
+}
+
+inline orderLoad() {
+	compare(OUTAGE);
+#ifndef LOAD_CLOSES_NOTHING
+	flight[latest].closed = true
+#endif
 }
 
 inline fill() {
@@ -100,7 +113,7 @@ proctype Reader(byte me) {
 		floor = returned;
 		if
 		:: entry != NONE -> got = entry; finish(); goto done
-		:: latest != 0 && current(latest) && flight[latest].result == NONE ->
+		:: latest != 0 && current(latest) && !flight[latest].closed && flight[latest].result == NONE ->
 			joined = latest; flight[joined].lateJoin = (flight[joined].expected != NONE); goto wait
 		:: true -> /* also if it could hit or join: its bound may be too strict */
 			overlap = (latest != 0);
@@ -116,12 +129,13 @@ proctype Reader(byte me) {
 	atomic {
 		if
 		:: waits > 0 && !flight[me].lateJoin -> waits--; forgetExpected(); compare(UNKNOWN); dropReplaced()
+		:: outages > 0 && !flight[me].lateJoin -> outages--; forgetExpected(); compare(OUTAGE); goto outage
 		:: goto fetch
 		fi
 	};
 	atomic {
 		if
-		:: latest == me -> startAfresh(); tokens = 1 << me; flight[me].unknown = false; goto fetch
+		:: latest == me -> startAfresh(); tokens = 1 << me; flight[me].unknown = false; flight[me].closed = false; goto fetch
 		:: goto fetch
 		:: got = value /* a load */
 		fi
@@ -134,6 +148,22 @@ proctype Reader(byte me) {
 		fi;
 		flight[me].result = got; finish(); goto remove
 	};
+
+outage:	atomic { !loading -> loading = true; orderLoad(); tokens = tokens | 1 };
+	got = value;
+	atomic { orderLoad() };
+	atomic {
+		if
+		:: current(0) -> entry = got
+#ifdef KEPT_STAYS
+		:: skip
+#else
+		:: invalidate() /* L1 may refuse it */
+#endif
+		fi;
+		loading = false
+	};
+	atomic { orderLoad(); flight[me].result = got; finish(); goto remove };
 
 fetch:	got = value;
 #ifdef FILL_BEFORE_COMPARE
