@@ -23,10 +23,20 @@ var steadyScenarios = []steadyScenario{{0.001, 20}, {0.01, 5}}
 
 func (s steadyScenario) String() string { return fmt.Sprintf("%g %% writes", 100*s.writes) }
 
-// A coldScenario is a rate of batches. At the lower rate, two cores can decode every value that is read.
-type coldScenario struct{ rate, runs int }
+// A coldScenario is a rate of batches, or the share of the CPU that they take together with their handler's work.
+type coldScenario struct {
+	rate     int
+	cpu      float64
+	runs     int
+	required bool // every run must warm up
+}
 
-var coldScenarios = []coldScenario{{10_000, 10}, {500, 2}}
+var coldScenarios = []coldScenario{
+	{rate: 10_000, runs: 10},
+	{rate: 500, runs: 2}, // two cores can decode every value that is read
+	{cpu: 0.5, runs: 10, required: true},
+	{cpu: 0.7, runs: 10},
+}
 
 const warmUpTarget = time.Second
 
@@ -41,6 +51,22 @@ type shopProcess = process[shopTurn, shopResult]
 
 func (c shopCell) start() (*shopProcess, error) {
 	return startProcess[shopTurn, shopResult](c.program, shopVariable+"="+c.id)
+}
+
+func (c shopCell) isNearcache() bool { return c.id == shopLibraries[0].id }
+
+// once runs one turn in a new process.
+func (c shopCell) once(turn shopTurn) (shopResult, error) {
+	p, err := c.start()
+	if err != nil {
+		return shopResult{}, err
+	}
+	defer p.stop()
+	result, err := p.round(turn)
+	if err != nil {
+		return result, fmt.Errorf("%s: %w", c.name, err)
+	}
+	return result, nil
 }
 
 // profile returns the file for the CPU profile of a round, or "".
@@ -68,6 +94,11 @@ func guideService(_ context.Context, _ *redistest.Server, rounds int) (r report,
 			return r, err
 		}
 	}
+	if slices.Contains(parts, "waiting") {
+		if err := runWaiting(&r, lists.Filter(cells, shopCell.isNearcache), fifth(rounds)); err != nil {
+			return r, err
+		}
+	}
 	if slices.Contains(parts, "cold") {
 		err = runCold(&r, lists.Filter(cells, func(c shopCell) bool { return !c.fastJSON }), rounds)
 	}
@@ -76,7 +107,7 @@ func guideService(_ context.Context, _ *redistest.Server, rounds int) (r report,
 
 // chooseShopCells applies -cells and -baseline. A baseline's nearcache is one more contender.
 func chooseShopCells() (cells []shopCell, parts []string, err error) {
-	parts = []string{"steady", "cold"}
+	parts = []string{"steady", "waiting", "cold"}
 	ids := lists.Map(shopLibraries, func(l shopLibrary) string { return l.id })
 	words, known := listed(*cellsFlag), slices.Concat(parts, ids)
 	for _, word := range words {
@@ -132,23 +163,45 @@ func runSteady(r *report, cells []shopCell, rounds int) (err error) {
 	return nil
 }
 
-// runCold gives each run a new process.
-func runCold(r *report, cells []shopCell, rounds int) error {
-	for _, s := range coldScenarios {
-		results := make([]shopResults, len(cells))
-		for run := range min(s.runs, rounds) {
-			for i, c := range cells {
-				p, err := c.start()
-				if err != nil {
-					return err
-				}
-				result, err := p.round(shopTurn{Rate: s.rate, Profile: c.profile(fmt.Sprint("cold_", s.rate), run)})
-				p.stop()
-				if err != nil {
-					return fmt.Errorf("%s: %w", c.name, err)
-				}
-				results[i] = append(results[i], result)
+// runInNewProcesses lets the cells take turns, and gives each run a new process.
+func runInNewProcesses(cells []shopCell, runs int, scenario string, turn shopTurn) ([]shopResults, error) {
+	results := make([]shopResults, len(cells))
+	for run := range runs {
+		for i, c := range cells {
+			turn.Profile = c.profile(scenario, run)
+			result, err := c.once(turn)
+			if err != nil {
+				return nil, err
 			}
+			results[i] = append(results[i], result)
+		}
+	}
+	return results, nil
+}
+
+// runWaiting measures readers whose fetch ends before half their time, and readers that hedge.
+func runWaiting(r *report, cells []shopCell, runs int) error {
+	joining, err := runInNewProcesses(cells, runs, "joining", shopTurn{Delay: requestTimeout * 3 / 10})
+	if err != nil {
+		return err
+	}
+	hedging, err := runInNewProcesses(cells, runs, "hedging", shopTurn{Delay: requestTimeout * 3 / 4})
+	if err != nil {
+		return err
+	}
+	addWaiting(r, cells, joining, hedging)
+	return nil
+}
+
+func runCold(r *report, all []shopCell, rounds int) error {
+	for _, s := range coldScenarios {
+		cells, name := all, fmt.Sprint("cold_", s.rate)
+		if s.cpu > 0 { // the other libraries would get much lower rates
+			cells, name = lists.Filter(all, shopCell.isNearcache), fmt.Sprint("cold_", s.cpu)
+		}
+		results, err := runInNewProcesses(cells, min(s.runs, rounds), name, shopTurn{Rate: s.rate, CPU: s.cpu})
+		if err != nil {
+			return err
 		}
 		s.addTo(r, cells, results)
 	}

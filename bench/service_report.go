@@ -27,6 +27,8 @@ func (all shopResults) summary() (sum shopResult) {
 		sum.Commands += r.Commands
 		sum.Queries += r.Queries
 		sum.Allocations += r.Allocations
+		sum.Bytes += r.Bytes
+		sum.Goroutines += r.Goroutines
 		sum.WarmUp = max(sum.WarmUp, r.WarmUp)
 		p50, p99 = append(p50, r.P50), append(p99, r.P99)
 	}
@@ -62,6 +64,9 @@ func (s steadyScenario) addTo(r *report, cells []shopCell, results []shopResults
 
 func (s coldScenario) addTo(r *report, cells []shopCell, results []shopResults) {
 	title := fmt.Sprintf("cold start at %s batches/s", measure.Grouped(float64(s.rate)))
+	if s.cpu > 0 {
+		title = fmt.Sprintf("cold start at %.0f %% of the CPU", 100*s.cpu)
+	}
 	inTime := fmt.Sprint("warm within ", warmUpTarget)
 	t := table{{title, inTime, "longest warm-up", "failed", "p50", "p99", "commands/1,000 requests", "queries/run"}}
 	for i, c := range cells {
@@ -74,9 +79,34 @@ func (s coldScenario) addTo(r *report, cells []shopCell, results []shopResults) 
 		})
 		if i == 0 {
 			r.rows = append(r.rows, row{title + ", " + inTime, warm, "all", warmRuns == runs})
+			if s.required {
+				r.rows = append(r.rows, required("all", warmRuns == runs))
+			}
 		}
 	}
 	r.details = append(r.details, t)
+}
+
+// addWaiting reports the cost of a reader that joins a fetch, and the further cost of its hedged load.
+func addWaiting(r *report, cells []shopCell, joining, hedging []shopResults) {
+	figures := []struct {
+		what   string
+		target float64
+		of     func(join, hedge shopResult) float64
+	}{
+		{"allocations", 25, func(join, _ shopResult) float64 { return join.Allocations }},
+		{"KB", 8, func(join, _ shopResult) float64 { return join.Bytes / 1000 }},
+		{"allocations of its hedge", 100, func(join, hedge shopResult) float64 { return hedge.Allocations - join.Allocations }},
+		{"goroutines of its hedge", 3, func(join, hedge shopResult) float64 { return hedge.Goroutines - join.Goroutines }},
+	}
+	for i, c := range cells {
+		join, hedge := joining[i].summary(), hedging[i].summary()
+		for _, f := range figures {
+			what := fmt.Sprintf("%s, a batch that joins a fetch: %s", c.name, f.what)
+			each := f.of(join, hedge) / join.Requests
+			r.rows = append(r.rows, row{what, fmt.Sprintf("%.1f", each), fmt.Sprint("≤ ", f.target), each <= f.target})
+		}
+	}
 }
 
 func warmUpText(warmUp time.Duration) string {

@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"sync"
@@ -14,6 +16,7 @@ const (
 	coldRun     = 3 * time.Second
 	coldWindow  = 100 * time.Millisecond
 	warmLatency = 10 * time.Millisecond
+	handlerWork = 200 * time.Microsecond
 )
 
 // coldStart sends batches at a fixed rate to a new node. Redis holds all users, and nothing is written.
@@ -25,6 +28,13 @@ func (s *shop) coldStart(ctx context.Context, turn shopTurn) (shopResult, error)
 	if _, err := filler.users(ctx, shopIDs()); err != nil {
 		return shopResult{}, err
 	}
+	var work hashes
+	if turn.CPU > 0 {
+		work = hashesFor(handlerWork)
+		if turn.Rate, err = rateFor(turn.CPU, filler, work); err != nil {
+			return shopResult{}, err
+		}
+	}
 	s.closeNodes()
 	requests := drawShopRequests(turn.Rate*int(coldRun/time.Second), 1, 0)
 	debug.FreeOSMemory() // the heap of a new process has yet to grow
@@ -33,7 +43,7 @@ func (s *shop) coldStart(ctx context.Context, turn shopTurn) (shopResult, error)
 		return shopResult{}, err
 	}
 	return s.observe(ctx, turn.Profile, func() (shopResult, error) {
-		latencies := sendEvenly(node, requests)
+		latencies := sendEvenly(node, requests, work)
 		r := shopResult{Requests: float64(len(requests)), WarmUp: warmUpTime(latencies)}
 		r.P50, r.P99 = latencies.Median(), latencies.Quantile(0.99)
 		for _, took := range latencies {
@@ -45,9 +55,49 @@ func (s *shop) coldStart(ctx context.Context, turn shopTurn) (shopResult, error)
 	})
 }
 
+// hashes is a handler's own work. It is a count, so that it takes the same CPU time on an overloaded node.
+type hashes int
+
+func (n hashes) compute() {
+	var sum [sha256.Size]byte
+	for range n {
+		sum = sha256.Sum256(sum[:])
+	}
+}
+
+func hashesFor(d time.Duration) hashes {
+	const sample hashes = 1000
+	took := make(measure.Samples, 101)
+	for i := range took {
+		began := time.Now()
+		sample.compute()
+		took[i] = time.Since(began)
+	}
+	return sample * hashes(d) / hashes(took.Median())
+}
+
+// rateFor returns the requests a second with which a warm node uses a share of all cores.
+func rateFor(share float64, node shopNode, work hashes) (int, error) {
+	ctx := afterMiddleware()
+	if _, err := node.users(ctx, shopIDs()); err != nil {
+		return 0, err
+	}
+	var took measure.Samples
+	for _, request := range drawShopRequests(1000, 1, 0) {
+		began := time.Now()
+		if err := request.read(ctx, node); err != nil {
+			return 0, err
+		}
+		work.compute()
+		took = append(took, time.Since(began))
+	}
+	perWindow := share * float64(runtime.GOMAXPROCS(0)) * float64(coldWindow) / float64(took.Median())
+	return max(int(perWindow), 1) * int(time.Second/coldWindow), nil
+}
+
 // sendEvenly spreads requests over coldRun, whether or not the earlier ones have ended. A request's deadline and
 // latency count from when it was due. The latency of a failed or late request is requestTimeout.
-func sendEvenly(node shopNode, requests []shopRequest) measure.Samples {
+func sendEvenly(node shopNode, requests []shopRequest, work hashes) measure.Samples {
 	latencies := make(measure.Samples, len(requests))
 	parent, began := afterMiddleware(), time.Now()
 	var group sync.WaitGroup
@@ -59,6 +109,7 @@ func sendEvenly(node shopNode, requests []shopRequest) measure.Samples {
 			defer cancel()
 			latencies[i] = requestTimeout
 			if ctx.Err() == nil && requests[i].read(ctx, node) == nil {
+				work.compute()
 				latencies[i] = min(time.Since(due), requestTimeout)
 			}
 		})

@@ -67,17 +67,21 @@ func (s *shop) closeNodes() {
 	s.nodes = nil
 }
 
-// A shopTurn asks for a cold start if it has a Rate, and otherwise for a steady round.
+// A shopTurn asks for a cold start if it has a Rate or a CPU, for waiting readers if it has a Delay, and otherwise for a
+// steady round.
 type shopTurn struct {
-	Writes  float64 // the share of the requests
-	Rate    int     // requests a second
-	Profile string  // the file for a CPU profile, or ""
+	Writes  float64       // the share of the requests
+	Rate    int           // requests a second
+	CPU     float64       // the share of all cores that a warm node needs, with handlerWork in each request
+	Delay   time.Duration // of the fetch that the readers wait for
+	Profile string        // the file for a CPU profile, or ""
 }
 
 // A shopResult is what one turn has measured.
 type shopResult struct {
 	Requests, Writes, Failures     float64
 	Commands, Queries, Allocations float64
+	Bytes, Goroutines              float64
 	Took, P50, P99                 time.Duration
 	WarmUp                         time.Duration // of a cold start: see warmUpTime
 }
@@ -99,8 +103,11 @@ func serveShop(ctx context.Context, id string) error {
 	defer s.closeNodes()
 	s.network.delay.Store(int64(shopRoundTrip))
 	return serveRounds(func(turn shopTurn) (shopResult, error) {
-		if turn.Rate > 0 {
+		switch {
+		case turn.Rate > 0, turn.CPU > 0:
 			return s.coldStart(ctx, turn)
+		case turn.Delay > 0:
+			return s.waitingRound(ctx, turn)
 		}
 		return s.steadyRound(ctx, turn)
 	})
@@ -129,5 +136,6 @@ func (s *shop) observe(ctx context.Context, profile string, send func() (shopRes
 	r.Commands = float64(commandsAfter - commandsBefore)
 	r.Queries = float64(s.db.queries.Load())
 	r.Allocations = float64(after.Mallocs - before.Mallocs)
+	r.Bytes = float64(after.TotalAlloc - before.TotalAlloc)
 	return r, errors.Join(beforeErr, err, afterErr)
 }
