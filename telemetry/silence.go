@@ -35,7 +35,7 @@ func (s *silence) learn(provider trace.TracerProvider, span trace.Span) {
 	case !silent && under != nil:
 		s.under.Store(nil)
 	case silent && (under == nil || *under != provider) && reflect.TypeOf(provider).Comparable():
-		s.under.Store(&provider)
+		s.under.Store(new(provider)) // &provider would allocate in every call
 	}
 }
 
