@@ -7,6 +7,7 @@
 package recoverytest
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -18,8 +19,7 @@ import (
 )
 
 const (
-	faultTime  = 2 * time.Second  // how long a cut or a stall lasts
-	settleTime = 10 * time.Second // from the end of the event to the second measurement
+	faultTime  = 2 * time.Second // how long a cut or a stall lasts
 	lagMargin  = 500 * time.Millisecond
 	maxReloads = 4
 )
@@ -28,6 +28,8 @@ const (
 type Config struct {
 	// Start returns the harness of the publishers, and the subscriber's link to the same broker.
 	Start func(t *testing.T) (broadcasttest.Harness, Link)
+	// Settle is the time from the end of the event to the second measurement. Default 10 s.
+	Settle time.Duration
 	// VirtualTime runs Start and the event in a bubble. The transports must not use sockets.
 	VirtualTime bool
 }
@@ -67,7 +69,7 @@ func (c Config) run(t *testing.T, event func(*fleet, Link)) {
 	o := outcome{before: f.measure()}
 	f.reloads.Store(0)
 	event(f, link)
-	time.Sleep(settleTime)
+	time.Sleep(cmp.Or(c.Settle, 10*time.Second))
 	o.after = f.measure()
 	o.reloads = f.reloads.Load()
 	t.Logf("recovery: before: %v; after: %v; %d reloads", o.before, o.after, o.reloads)
@@ -99,9 +101,9 @@ func (o outcome) judge() error {
 	case o.before.lag > lagMargin:
 		return errors.New("the subscriber lags even without the event: use an idle machine")
 	case o.after.lag > o.before.lag+lagMargin:
-		return fmt.Errorf("the subscriber still lags %v after the event", settleTime)
+		return errors.New("the subscriber still lags")
 	case o.after.gaps > o.before.gaps, o.after.down > 0:
-		return fmt.Errorf("the subscriber still has gaps %v after the event", settleTime)
+		return errors.New("the subscriber still has gaps")
 	case o.reloads > maxReloads:
 		return fmt.Errorf("the event has caused more than %d reloads", maxReloads)
 	}
