@@ -141,6 +141,15 @@ func (e *entry) refetched(reply *CachedReply, a arrival, byMGet, absent bool) {
 	e.order.setLatest(&reply.arrived, a)
 }
 
+// mgetsConfirm reports whether each MGET that refetches the key shows that this reply is current. JSON.MGET returns
+// another reply for each path, so that is certain only for GET, and for a key's only reply.
+func (e *entry) mgetsConfirm(reply *CachedReply) bool {
+	if reply.absent() { // MGET also returns nil for a key of another type
+		return false
+	}
+	return reply.command == "get" || reply.command == "GET" || e.more.Load() == nil
+}
+
 // refetchedTTL is refetched for TTL and PTTL.
 func (e *entry) refetchedTTL(a arrival) { e.order.setLatest(&e.expiry.arrived, a) }
 

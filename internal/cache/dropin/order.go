@@ -26,6 +26,9 @@ import (
 //
 // A key's latest reply is at least as new as the key's observations. So that reply waits only for the barrier, and not
 // at all if it was fetched after the barrier. That is the usual hit.
+//
+// An MGET that returns a key's cached value is an observation too, because its other keys may reveal a later write.
+// But it shows nothing newer than that value, so only the key's other replies wait for it.
 
 // A stamp is a reading of the clock of localcache, made unique. It is later than everything that happened before it was
 // taken, even within one tick.
@@ -157,10 +160,20 @@ func (c *Cache) observe(key string) {
 	}
 }
 
+// neededFor is keyOrder.neededWatermark for a reply of e. The reply does not wait for the MGETs that have confirmed it.
+// Otherwise steady MGETs would stay ahead of the watermark, and the reply would never hit.
+func (c *Cache) neededFor(e *entry, reply *CachedReply) stamp {
+	arrived, barrier := reply.arrived.Load(), c.clock.barrier.Load()
+	if !e.order.isLatest(arrived) && e.mgetsConfirm(reply) {
+		return max(barrier, e.order.changed.get())
+	}
+	return e.order.neededWatermark(arrived, barrier)
+}
+
 // inOrder reports whether a reply is known to be no older than the last lock, and than all that Redis has returned
 // about its key. It does not read the server's watermark. After false, confirm decides.
 func (c *Cache) inOrder(e *entry, reply *CachedReply) bool {
-	needed := e.order.neededWatermark(reply.arrived.Load(), c.clock.barrier.Load())
+	needed := c.neededFor(e, reply)
 	return needed == 0 || reply.confirmed.get() >= needed
 }
 
