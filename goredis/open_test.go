@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -219,6 +220,41 @@ func TestUsernameWithoutPasswordIsIgnored(t *testing.T) {
 			rdb, near := attached(t, options)
 			untilHit(t, near, func() { check(t, rdb.Get(t.Context(), "test:k").Err(), redis.Nil) })
 		})
+	}
+}
+
+func TestAuthEmptyPassword(t *testing.T) {
+	t.Parallel()
+	const option = "AuthEmptyPassword"
+	if _, exists := reflect.TypeFor[redis.UniversalOptions]().FieldByName(option); !exists {
+		t.Skip("needs go-redis 9.24: run make test-versions")
+	}
+	for topology, servers := range map[string][]*redistest.Server{
+		"server":  {redistest.Start(t, redistest.Config{})},
+		"cluster": redistest.StartCluster(t, redistest.ClusterConfig{Replicas: -1}).Nodes(),
+	} {
+		var addresses []string
+		for _, server := range servers {
+			server.Do(t, "ACL", "SETUSER", "app", "on", "nopass", "~*", "&*", "+@all")
+			server.Do(t, "ACL", "SETUSER", "default", "resetpass", ">secret")
+			addresses = append(addresses, server.Addr())
+		}
+		for name, options := range map[string]*redis.UniversalOptions{
+			"fixed":    {Username: "app"},
+			"provider": {CredentialsProvider: func() (string, string) { return "app", "" }},
+			"provider with a context": {
+				CredentialsProviderContext: func(context.Context) (string, string, error) { return "app", "", nil },
+			},
+			"provider that streams": {StreamingCredentialsProvider: nameStream("app")},
+		} {
+			t.Run(topology+"/"+name, func(t *testing.T) {
+				options.Addrs, options.ReadTimeout = addresses, slow
+				reflect.ValueOf(options).Elem().FieldByName(option).SetBool(true)
+				rdb := redis.NewUniversalClient(options)
+				t.Cleanup(func() { _ = rdb.Close() })
+				untilHit(t, attach(t, rdb), func() { check(t, rdb.Get(t.Context(), "test:k").Err(), redis.Nil) })
+			})
+		}
 	}
 }
 
