@@ -67,8 +67,9 @@ func describeDrills(reports []drillReport, expected expectations, verbose bool) 
 			absent = append(absent, e.name)
 		}
 	}
-	text = drillTable(lists.Filter(reports, func(r drillReport) bool { return !r.isOverload() }), expected)
+	text = drillTable(lists.Filter(reports, func(r drillReport) bool { return !r.isOverload() && !r.isPool() }), expected)
 	text += overloadTable(lists.Filter(reports, drillReport.isOverload), expected)
+	text += poolTable(lists.Filter(reports, drillReport.isPool), expected)
 	section := func(title string, lines []string) {
 		if len(lines) > 0 {
 			text += "\n" + title + "\n  " + strings.Join(lines, "\n  ") + "\n"

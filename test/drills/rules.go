@@ -48,6 +48,10 @@ const (
 
 	// Rule 6: through an overload and after it, a typed cache fails no more reads than plain cache-aside.
 	worseThanControl check = "6 failed reads"
+
+	// Rule 7: soon after an event, the hits and failures of a busy drop-in client are back at their former level.
+	fewerHits    check = "7 hits"
+	moreFailures check = "7 failed calls"
 )
 
 func (c check) isRate() bool { return c == moreCommands || c == moreTokens }
@@ -59,7 +63,7 @@ func (c check) inexcusable() bool {
 
 // timed reports whether a slow machine alone can fail the check. A start has timeouts that a drop-in client cannot raise.
 func (c check) timed() bool {
-	overload := c == worseThanControl
+	overload := c == worseThanControl || c == fewerHits || c == moreFailures
 	late := c == lateStart || c == lateCall || c == lateClose
 	return overload || late || c.isRate() || c == failedStart || c == needlessFailure || c == failedFirstWrite
 }
@@ -99,6 +103,7 @@ type outcome struct {
 	Findings []finding
 
 	Comparison *comparison // only in an overload drill
+	Levels     *poolLevels // only in a pool drill
 
 	client              *drillClient
 	unfit               string // why it did not work before the event

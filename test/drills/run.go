@@ -50,6 +50,8 @@ func beDrill(text string) error {
 	run := runDrill
 	if request.isOverload() {
 		run = runOverload
+	} else if request.isPool() {
+		run = runPool
 	}
 	results, err := run(ctx, request)
 	if err != nil {
@@ -155,7 +157,7 @@ func (o *drillOptions) requests(topology string, seed uint64) (requests []drillR
 		}
 	}
 	if len(requests) == 0 {
-		return nil, errors.New("drills: none of these clients takes part in these events: rings and name-moves have only Attach and go-redis, lossy events only loader, RequireBus and RequireKeyTracking, and overload events only loader and RequireKeyTracking")
+		return nil, errors.New("drills: none of these clients takes part in these events: rings and name-moves have only Attach and go-redis, lossy events only loader, RequireBus and RequireKeyTracking, pool events only Attach and NewRueidis, and overload events only loader and RequireKeyTracking")
 	}
 	return requests, nil
 }

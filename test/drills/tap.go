@@ -32,6 +32,8 @@ type tap struct {
 	site        *site
 	dialTimeout time.Duration // 0 is the default of each client
 	lifetime    time.Duration // of go-redis's connections; 0 is unlimited
+	poolSize    int           // of go-redis; 0 is its default
+	distance    time.Duration // added to each round trip
 	polls       bool          // it uses the sentinels as pollingUser
 	unhindered  bool          // the site's slow network and its token service do not concern it
 
@@ -61,6 +63,9 @@ func (t *tap) dial(ctx context.Context, address string, dialer *net.Dialer, trus
 	conn, err := dial(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
+	}
+	if t.distance > 0 {
+		conn = newDistantConn(conn, t.distance)
 	}
 	c := &tapped{Conn: conn, tap: t, pooled: bytes.Contains(debug.Stack(), []byte("go-redis/v9/internal/pool"))}
 	t.mu.Lock()
@@ -190,6 +195,7 @@ func (t *tap) goRedis() redis.UniversalClient {
 	s := t.site
 	o := &redis.UniversalOptions{
 		Addrs: s.addresses(), Username: s.User, Password: s.Password, ContextTimeoutEnabled: true, DialTimeout: t.dialTimeout, ConnMaxLifetime: t.lifetime,
+		PoolSize: t.poolSize,
 		Dialer: func(ctx context.Context, _, address string) (net.Conn, error) {
 			return t.dial(ctx, address, &net.Dialer{Timeout: cmp.Or(t.dialTimeout, rueidis.DefaultDialTimeout)}, s.trust)
 		},
