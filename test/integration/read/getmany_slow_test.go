@@ -14,7 +14,9 @@ import (
 )
 
 // storedRows returns a new node whose Redis holds n rows of 2 KB, and the count of the rows that the node loads.
-func storedRows(t *testing.T, n int, query time.Duration) (*Memory, *nearcache.Cache[string], *atomic.Int64) {
+func storedRows(
+	t *testing.T, n int, query time.Duration, changes ...func(*nearcache.Options),
+) (*Memory, *nearcache.Cache[string], *atomic.Int64) {
 	server, row, loaded := StartMemory(t), strings.Repeat("x", 2000), new(atomic.Int64)
 	SetAll(t, server, Numbered(Prefix+"k", n), func(int) string { return row })
 	loadMany := func(ctx context.Context, keys []string) (map[string]string, error) {
@@ -31,7 +33,11 @@ func storedRows(t *testing.T, n int, query time.Duration) (*Memory, *nearcache.C
 		}
 	}
 	config := nearcache.Config[string]{Codec: nearcache.String(), LoadMany: loadMany}
-	return server, NewCache(t, Open(t, OptionsFor(server)), config), loaded
+	options := OptionsFor(server)
+	for _, change := range changes {
+		change(&options)
+	}
+	return server, NewCache(t, Open(t, options), config), loaded
 }
 
 func readPageWithin(t *testing.T, cache *nearcache.Cache[string], keys []string, timeout time.Duration) {
@@ -81,4 +87,15 @@ func TestBatchOutlastsOnePauseOfRedis(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The database hangs, so only Redis can answer. The remaining parts fit into the deadline only if they overlap.
+func TestRestOfABatchIsSentAtOnce(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		keys := Numbered("k", 500)
+		server, cache, _ := storedRows(t, len(keys), time.Hour, OneConnection)
+		readPageWithin(t, cache, keys[:1], time.Second) // the node learns the size of a row
+		server.SetLatency(100 * time.Millisecond)
+		readPageWithin(t, cache, keys, time.Second)
+	})
 }
