@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -184,6 +185,9 @@ func runWaiting(r *report, cells []shopCell, runs int) error {
 	joining, err := runInNewProcesses(cells, runs, "joining", shopTurn{Delay: requestTimeout * 3 / 10})
 	if err != nil {
 		return err
+	}
+	if slices.ContainsFunc(joining, func(all shopResults) bool { return all.summary().Queries > 0 }) {
+		return errors.New("readers have hedged although they should only wait: run the suite on an idle machine")
 	}
 	hedging, err := runInNewProcesses(cells, runs, "hedging", shopTurn{Delay: requestTimeout * 3 / 4})
 	if err != nil {

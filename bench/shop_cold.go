@@ -3,10 +3,12 @@ package main
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"runtime"
 	"runtime/debug"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/measure"
@@ -31,7 +33,7 @@ func (s *shop) coldStart(ctx context.Context, turn shopTurn) (shopResult, error)
 	var work hashes
 	if turn.CPU > 0 {
 		work = hashesFor(handlerWork)
-		if turn.Rate, err = rateFor(turn.CPU, filler, work); err != nil {
+		if turn.Rate, err = rateFor(ctx, turn.CPU, filler, work); err != nil {
 			return shopResult{}, err
 		}
 	}
@@ -43,7 +45,7 @@ func (s *shop) coldStart(ctx context.Context, turn shopTurn) (shopResult, error)
 		return shopResult{}, err
 	}
 	return s.observe(ctx, turn.Profile, func() (shopResult, error) {
-		latencies := sendEvenly(node, requests, work)
+		latencies := sendEvenly(node, requests, work, coldRun)
 		r := shopResult{Requests: float64(len(requests)), WarmUp: warmUpTime(latencies)}
 		r.P50, r.P99 = latencies.Median(), latencies.Quantile(0.99)
 		for _, took := range latencies {
@@ -76,33 +78,33 @@ func hashesFor(d time.Duration) hashes {
 	return sample * hashes(d) / hashes(took.Median())
 }
 
-// rateFor returns the requests a second with which a warm node uses a share of all cores.
-func rateFor(share float64, node shopNode, work hashes) (int, error) {
-	ctx := afterMiddleware()
+// rateFor returns the requests a second with which a warm node uses a share of all cores. It measures the whole process
+// near that rate, so the cost of a request includes its goroutine and its garbage collection.
+func rateFor(ctx context.Context, share float64, node shopNode, work hashes) (int, error) {
 	if _, err := node.users(ctx, shopIDs()); err != nil {
 		return 0, err
 	}
-	var took measure.Samples
-	for _, request := range drawShopRequests(1000, 1, 0) {
-		began := time.Now()
-		if err := request.read(ctx, node); err != nil {
-			return 0, err
-		}
-		work.compute()
-		took = append(took, time.Since(began))
+	budget := time.Duration(share * float64(runtime.GOMAXPROCS(0)) * float64(time.Second))
+	requests := drawShopRequests(int(budget/handlerWork), 1, 0)
+	var before, after syscall.Rusage
+	beforeErr := syscall.Getrusage(syscall.RUSAGE_SELF, &before)
+	sendEvenly(node, requests, work, time.Second)
+	if err := errors.Join(beforeErr, syscall.Getrusage(syscall.RUSAGE_SELF, &after)); err != nil {
+		return 0, err
 	}
-	perWindow := share * float64(runtime.GOMAXPROCS(0)) * float64(coldWindow) / float64(took.Median())
-	return max(int(perWindow), 1) * int(time.Second/coldWindow), nil
+	used := time.Duration(after.Utime.Nano() + after.Stime.Nano() - before.Utime.Nano() - before.Stime.Nano())
+	rate := int(time.Duration(len(requests)) * budget / used)
+	return rate - rate%int(time.Second/coldWindow), nil
 }
 
-// sendEvenly spreads requests over coldRun, whether or not the earlier ones have ended. A request's deadline and
+// sendEvenly spreads requests over a period, whether or not the earlier ones have ended. A request's deadline and
 // latency count from when it was due. The latency of a failed or late request is requestTimeout.
-func sendEvenly(node shopNode, requests []shopRequest, work hashes) measure.Samples {
+func sendEvenly(node shopNode, requests []shopRequest, work hashes, period time.Duration) measure.Samples {
 	latencies := make(measure.Samples, len(requests))
 	parent, began := afterMiddleware(), time.Now()
 	var group sync.WaitGroup
 	for i := range requests {
-		due := began.Add(coldRun * time.Duration(i) / time.Duration(len(requests)))
+		due := began.Add(period * time.Duration(i) / time.Duration(len(requests)))
 		time.Sleep(time.Until(due))
 		group.Go(func() {
 			ctx, cancel := context.WithDeadline(parent, due.Add(requestTimeout))

@@ -29,6 +29,7 @@ func (s *shop) waitingRound(ctx context.Context, turn shopTurn) (shopResult, err
 			return shopResult{}, err
 		}
 	}
+	time.Sleep(coldWindow) // the connection must be idle, or the fetch would wait for a dial too
 	s.network.delay.Store(int64(turn.Delay))
 	return s.observe(ctx, turn.Profile, func() (shopResult, error) {
 		failures := make([]error, waitingReaders+1)
