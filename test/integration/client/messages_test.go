@@ -278,7 +278,7 @@ func TestReadOnlyUserGetsNoWarningAtOpen(t *testing.T) {
 func TestCodecWarnsOnlyOfWhatNeedsAction(t *testing.T) {
 	type record struct {
 		Created  time.Time
-		Password string   `json:"-"`
+		Password string   `json:"-" db:"-"`
 		Roles    []string `json:",omitempty"`
 		name     string
 	}

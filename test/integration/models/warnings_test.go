@@ -44,7 +44,7 @@ func defaultLog[V any](t *testing.T, value V, refresh func() error) string {
 
 func TestWarningsReachTheDefaultLoggerOnce(t *testing.T) {
 	type healthy struct {
-		Hash string   `json:"-"`
+		Hash string   `json:"-" db:"-"`
 		Tags []string `json:",omitempty"`
 		At   time.Time
 	}
@@ -73,5 +73,40 @@ func TestWarningAdvisesOnlyATagThatHelps(t *testing.T) {
 	}
 	if log := defaultLog(t, struct{ Count any }{1}, nil); !strings.Contains(log, "tag it") {
 		t.Errorf("a field without the tag:\n%s", log)
+	}
+}
+
+func TestHiddenColumnIsLoggedUnlessTheCodecIsExplicit(t *testing.T) {
+	type config = nearcache.Config[user]
+	ada := user{Name: "Ada", PasswordHash: "secret"}
+	load := func(context.Context, string) (user, error) { return ada, nil }
+	for name, use := range map[string]func(*testing.T, *nearcache.Client, config) error{
+		"Get": func(t *testing.T, client *nearcache.Client, c config) error {
+			_, err := NewCache(t, client, c).Get(t.Context(), "1")
+			return err
+		},
+		"Set": func(t *testing.T, client *nearcache.Client, c config) error {
+			return NewCache(t, client, c).Set(t.Context(), "1", ada)
+		},
+		"Tagged": func(t *testing.T, client *nearcache.Client, c config) error {
+			_, err := NewTagged(t, client, c).GetMany(t.Context(), []string{"a/1", "a/2"})
+			return err
+		},
+		"Keyed": func(t *testing.T, client *nearcache.Client, c config) error {
+			keyed, err := nearcache.NewKeyed[int](NewCache(t, client, c))
+			Check(t, err)
+			return keyed.Set(t.Context(), 1, ada)
+		},
+	} {
+		for want, codec := range map[int]nearcache.Codec[user]{1: {}, 0: nearcache.JSON[user]()} {
+			virtualtime.Test(t, func(t *testing.T) {
+				var logs Logs
+				client := nearcachetest.NewClient(t, nearcache.Options{Prefixes: []string{Prefix}, Logger: logs.Logger()})
+				Check(t, use(t, client, config{Load: load, Codec: codec}))
+				if log := logs.String(); strings.Count(log, "user.PasswordHash") != want || strings.Contains(log, "secret") {
+					t.Errorf("%s: want %d warnings and no data, got:\n%s", name, want, log)
+				}
+			})
+		}
 	}
 }
