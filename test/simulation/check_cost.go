@@ -510,10 +510,15 @@ func (h *history) mayOutdateAbsence(r *read, from, to time.Duration) bool {
 
 // lostElection reports whether a read may have tried to refresh its item, while another node was just ahead.
 // Under RequestScoped the reader waits for that attempt, which can end before the winner's load begins.
+// That load never begins if the winner's time ends first.
 // A winner whose load has failed keeps its right for the TTL of a lease.
 func (h *history) lostElection(r *read) bool {
 	refreshesInline := h.config.RequestScoped && h.config.RefreshAhead > 0
-	return refreshesInline && slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
+	winnerLeft := slices.ContainsFunc(h.items[r.item].reads, func(winner *read) bool {
+		rival := winner.node != r.node && winner.err == nil && winner.value == r.value
+		return rival && h.leftRefresh(winner) && winner.overlaps(r.began.at-h.margin(), r.ended.at)
+	})
+	return winnerLeft || refreshesInline && slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
 		keepsRight := l.outcome == failed && l.ended.before(r.began) && r.began.at <= l.began.at+h.leaseTTL()
 		return keepsRight || l.node != r.node && l.overlaps(r.ended.at, r.ended.at+h.margin())
 	})
