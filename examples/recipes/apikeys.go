@@ -34,7 +34,8 @@ type Database interface {
 // ErrDenied means that a key is unknown, is revoked or lacks the permission. Any other error means "unknown": answer it with 503.
 var ErrDenied = errors.New("access denied")
 
-// Auth checks API keys.
+// Auth checks API keys. A tag cannot revoke all keys of a user, because a key's hash does not reveal the user. So each
+// user has a counter, the generation, which is recorded in each key when it is issued.
 type Auth struct {
 	db    Database
 	keys  *nearcache.Cache[Key]

@@ -16,6 +16,10 @@ import (
 //
 // With a cloud's SDK, replace the request with the SDK's call. The function needs no cache and no retries, because nearcache has both.
 // Give the HTTP client a timeout of at most Redis.Dialer.Timeout.
+//
+// All connections share a token until its RefreshAfter, which should lie well before its expiry. If the renewal fails,
+// the client keeps the old token and tries again. For single-use tokens, leave RefreshAfter unset. Each new connection
+// then calls the function. That also happens after Redis has rejected a token.
 func TokenCredentials(client *http.Client, url, user string) func(rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
 	return func(rueidis.AuthCredentialsContext) (none rueidis.AuthCredentials, _ error) {
 		asked := time.Now() // the token's lifetime may start before the response arrives
