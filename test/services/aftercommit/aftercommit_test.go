@@ -18,16 +18,18 @@ import (
 )
 
 func TestPageHasTheTestedCode(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/after-commit.md")
-	harness.Check(t, err)
 	source, err := os.ReadFile("recipe_test.go")
 	harness.Check(t, err)
 	var blocks []string
-	for _, match := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllSubmatch(page, -1) {
-		blocks = append(blocks, string(match[1]))
+	for _, name := range []string{"docs/writes.md", "docs/gorm.md"} {
+		page, err := os.ReadFile("../../../" + name)
+		harness.Check(t, err)
+		for _, match := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllSubmatch(page, -1) {
+			blocks = append(blocks, string(match[1]))
+		}
 	}
 	if len(blocks) == 0 || !strings.HasSuffix(string(source), strings.Join(blocks, "\n")) {
-		t.Error("recipe_test.go must end with the Go blocks of docs/after-commit.md")
+		t.Error("recipe_test.go must end with the Go blocks of docs/writes.md and docs/gorm.md")
 	}
 }
 

@@ -1,5 +1,5 @@
-// Package aftercommit_test runs the recipe of docs/after-commit.md on PostgreSQL and MariaDB.
-// This file holds the page's Go blocks, and the names that they use.
+// Package aftercommit_test runs the code of docs/writes.md and docs/gorm.md on PostgreSQL and MariaDB.
+// This file holds the pages' Go blocks, and the names that they use.
 package aftercommit_test
 
 import (
@@ -28,42 +28,6 @@ var (
 	orm    *gorm.DB
 )
 
-type changesKey struct{}
-
-type changes struct {
-	sync.Map
-	ended atomic.Bool
-}
-
-// write calls run, which must end its transactions, and then invalidates the changed keys.
-func write(ctx context.Context, run func(context.Context) error) (err error) {
-	var recorded changes
-	defer func() { // also after an error or a panic: the commit may have succeeded
-		recorded.ended.Store(true)
-		var keys []string
-		for key := range recorded.Range {
-			keys = append(keys, key.(string))
-		}
-		_ = changed(ctx, keys...) // an outer write repeats them after its commit
-		if failure := client.Invalidate(ctx, keys...); !errors.Is(failure, nearcache.ErrPending) {
-			err = errors.Join(err, failure)
-		}
-	}()
-	return run(context.WithValue(ctx, changesKey{}, &recorded))
-}
-
-// changed records Redis keys.
-func changed(ctx context.Context, keys ...string) error {
-	recorded, ok := ctx.Value(changesKey{}).(*changes)
-	if !ok || recorded.ended.Load() {
-		return errors.New("change cached rows inside write, with its context")
-	}
-	for _, key := range keys {
-		recorded.Store(key, nil)
-	}
-	return nil
-}
-
 func renameInTransaction(ctx context.Context, id, name string) error {
 	return write(ctx, func(ctx context.Context) error {
 		tx, err := db.BeginTx(ctx, nil)
@@ -79,6 +43,63 @@ func renameInTransaction(ctx context.Context, id, name string) error {
 		}
 		return tx.Commit()
 	})
+}
+
+type (
+	Tag struct {
+		Cache taggedCache
+		Name  string
+	}
+	taggedCache interface {
+		InvalidateTag(context.Context, ...string) error
+	}
+	changes struct {
+		sync.Map
+		ended atomic.Bool
+	}
+	changesKey struct{}
+)
+
+// write calls run, which must end its transactions, and then invalidates the changes.
+func write(ctx context.Context, run func(context.Context) error) (err error) {
+	report := func(failure error) {
+		if !errors.Is(failure, nearcache.ErrPending) {
+			err = errors.Join(err, failure)
+		}
+	}
+	var recorded changes
+	defer func() { // also after an error or a panic: the commit may have succeeded
+		recorded.ended.Store(true)
+		var keys []string
+		tags := make(map[taggedCache][]string)
+		for change := range recorded.Range {
+			switch change := change.(type) {
+			case string:
+				keys = append(keys, change)
+				_ = changed(ctx, change) // an outer write repeats it after its commit
+			case Tag:
+				tags[change.Cache] = append(tags[change.Cache], change.Name)
+				_ = changed(ctx, change)
+			}
+		}
+		report(client.Invalidate(ctx, keys...))
+		for cache, names := range tags {
+			report(cache.InvalidateTag(ctx, names...))
+		}
+	}()
+	return run(context.WithValue(ctx, changesKey{}, &recorded))
+}
+
+// changed records Redis keys or tags.
+func changed[T string | Tag](ctx context.Context, items ...T) error {
+	recorded, ok := ctx.Value(changesKey{}).(*changes)
+	if !ok || recorded.ended.Load() {
+		return errors.New("change cached rows inside write, with its context")
+	}
+	for _, item := range items {
+		recorded.Store(item, nil)
+	}
+	return nil
 }
 
 func userKey(id uint) string { return fmt.Sprint("user:", id) }
