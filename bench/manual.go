@@ -16,7 +16,7 @@ var excerpts = []struct {
 	text       func(*quoter) string
 }{
 	{"../README.md", "staleness and speed", (*quoter).stalenessAndSpeed},
-	{"../README.md", "build", (*quoter).build},
+	{"../docs/adopting.md", "build", (*quoter).build},
 	{"../docs/modes.md", "figures", (*quoter).figures},
 	{"../docs/modes.md", "scale", (*quoter).scale},
 }
