@@ -13,7 +13,7 @@ func TestBadDays(t *testing.T) { testBadDays(t, "folder_test.go", "runDays", onF
 
 // scripts/test-full leaves this test to the nightly run, because of its name.
 func TestBadDaysOnDatabases(t *testing.T) {
-	testBadDays(t, "sql_test.go", "runDaysWithPool", onDatabases, declaration(t, "docs/guide.md", "func newOrders("))
+	testBadDays(t, "sql_test.go", "runDaysWithPool", onDatabases, declaration(t, "docs/lists.md", "func newOrders("))
 }
 
 // testBadDays appends the writing blocks for some sources to a file in testdata/badday, and runs their recipes.

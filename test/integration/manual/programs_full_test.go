@@ -34,12 +34,12 @@ type program struct {
 	files   map[string]string
 	prints  string
 	console string
-	after   func(*testing.T) // makes further checks once the program has ended; optional
 }
 
 var (
 	fencedBlock = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
 	mainPackage = regexp.MustCompile(`(?m)\A(?:// (\w+\.go)\n)?(?://.*\n|\n)*package main$`)
+	topLevel    = regexp.MustCompile(`\A(?://.*\n)*(?:func|type|var) `)
 )
 
 func programsOf(page, text string) (programs []program) {
@@ -68,40 +68,39 @@ func programsOf(page, text string) (programs []program) {
 	return programs
 }
 
-// snippetPages are the pages with Go blocks that are not whole programs. Each has a file of its name in testdata.
-var snippetPages = []struct {
-	name    string
-	wrapper string // the function around a block of statements: "init" runs the block, and "_" only compiles it
-}{
-	{"guide", "init"}, {"tuning", "init"}, {"recipes", "_"}, {"loaders", "_"}, {"adopting", "_"}, {"messages", "_"},
-	{"operations", "_"},
+// snippetPages has, for each file in testdata, the pages whose Go blocks are compiled with that file.
+var snippetPages = map[string][]string{
+	"guide": {
+		"guide", "batches", "binlog", "derived", "lists", "loaders", "messages", "mirrors", "operations", "reads",
+		"refreshes", "removing", "serverless", "ttls", "values", "write-through", "writes",
+	},
+	"adopting": {"adopting", "drop-in", "modes", "transports"},
 }
 
-// snippetProgram appends the Go blocks of a page to its file in testdata, which declares the names that they use.
-// A block consists of either declarations or statements, and may begin with imports. It may use the page's named files, such as "// reloader.go".
-func snippetProgram(t *testing.T, name, wrapper string) program {
+// snippetSource appends the Go blocks of some pages to their file in testdata, which declares the names that they use.
+// A block consists of either declarations or statements, and may begin with imports. Statements that set config are
+// added to the file's variable settings, for its tests to run. Other statements are only compiled.
+func snippetSource(t *testing.T, name string) string {
 	t.Helper()
-	sources := make(map[string]string)
 	parts := []string{read(t, "test/integration/manual/testdata/"+name+".go")}
-	for _, block := range fencedBlock.FindAllStringSubmatch(read(t, "docs/"+name+".md"), -1) {
-		language, code := block[1], block[2]
-		switch head := mainPackage.FindStringSubmatch(code); {
-		case language != "go":
-		case head != nil && head[1] == "": // a program by itself
-		case head != nil:
-			sources[head[1]] = code
-		case strings.HasPrefix(code, "import ("):
-			imports, declarations, _ := strings.Cut(code, "\n)\n")
-			parts[0] = withImports(parts[0], imports+"\n)\n")
-			parts = append(parts, declarations)
-		case strings.HasPrefix(code, "func ") || strings.HasPrefix(code, "type ") || strings.HasPrefix(code, "var "):
-			parts = append(parts, code)
-		default:
-			parts = append(parts, "func "+wrapper+"() {\n"+code+usesOfVariables(t, code)+"}\n")
+	for _, page := range snippetPages[name] {
+		for _, code := range matches("(?s)```go\n(.*?)```", read(t, "docs/"+page+".md")) {
+			switch {
+			case strings.HasPrefix(code, "import ("):
+				imports, declarations, _ := strings.Cut(code, "\n)\n")
+				parts[0] = withImports(parts[0], imports+"\n)\n")
+				parts = append(parts, declarations)
+			case topLevel.MatchString(code):
+				parts = append(parts, code)
+			case strings.HasPrefix(code, "config."):
+				const register = "func init() { settings[%q] = append(settings[%[1]q], func() {\n%s}) }\n"
+				parts = append(parts, fmt.Sprintf(register, page, code))
+			default:
+				parts = append(parts, "func _() {\n"+code+usesOfVariables(t, code)+"}\n")
+			}
 		}
 	}
-	sources["main.go"] = strings.Join(parts, "\n")
-	return program{name: name, files: sources}
+	return strings.Join(parts, "\n")
 }
 
 // withImports adds an import declaration to a file of package main.
@@ -155,17 +154,17 @@ func TestPrograms(t *testing.T) {
 	if len(programs) < 2 {
 		t.Fatalf("found %d programs, but the README and the tutorial have one each", len(programs))
 	}
-	for _, page := range snippetPages {
-		programs = append(programs, snippetProgram(t, page.name, page.wrapper))
-	}
-	programs = append(programs, readmeMessages(t), readmeTraces(t))
+	programs = append(programs, readmeMessage(t))
 	module, commands := newModule(t), []string{}
+	collectors := make(map[string]*collector)
 	for _, p := range programs {
+		collectors[p.name] = startCollector(t)
 		address := redistest.Start(t, redistest.Config{}).Addr()
 		check(t, os.Mkdir(filepath.Join(module, p.name), 0o700))
 		check(t, os.WriteFile(filepath.Join(module, p.name, "patient.go"), []byte(patientOpen), 0o600))
 		for name, code := range p.files {
 			code = strings.NewReplacer("127.0.0.1:6379", address, "localhost:6379", address, "nearcache.Open(", "openPatiently(").Replace(code)
+			code = strings.ReplaceAll(code, jaeger, collectors[p.name].URL)
 			check(t, os.WriteFile(filepath.Join(module, p.name, name), []byte(code), 0o600))
 			if strings.Contains(code, "\nfunc main() {") { // the others are only tests, which their console blocks compile
 				commands = append(commands, "./"+p.name)
@@ -180,13 +179,13 @@ func TestPrograms(t *testing.T) {
 			folder, binary := filepath.Join(module, p.name), filepath.Join(binaries, p.name)
 			if p.console != "" {
 				replay(t, folder, binary, p.console)
+				if p.name == "docs-tutorial" {
+					collectors[p.name].wantTutorialTrace(t)
+				}
 				return
 			}
 			if got := start(t, folder, binary).wait(t); p.prints != "" && got != p.prints {
 				t.Errorf("it prints\n%s\nand the page says\n%s", got, p.prints)
-			}
-			if p.after != nil {
-				p.after(t)
 			}
 		})
 	}

@@ -10,15 +10,20 @@ import (
 	"testing"
 )
 
-func TestGuide(t *testing.T)    { testPage(t, "guide", "guide_test.go", "guide_postgres_test.go") }
-func TestRecipes(t *testing.T)  { testPage(t, "recipes", "recipes_test.go", "hotkey_test.go") }
-func TestAdopting(t *testing.T) { testPage(t, "adopting", "adopting_test.go") }
+func TestGuide(t *testing.T) {
+	testPages(t, "guide", "guide_test.go", "guide_postgres_test.go", "hotkey_test.go", "loaders_test.go",
+		"messages_test.go", "recipes_test.go", "stalls_test.go")
+}
 
-// testPage runs test files from testdata against the code of a page. The tests find the page's text in page.md.
-func testPage(t *testing.T, page string, tests ...string) {
+func TestAdopting(t *testing.T) { testPages(t, "adopting", "adopting_test.go") }
+
+// testPages runs test files from testdata against the code of a group in snippetPages. The tests can read those pages.
+func testPages(t *testing.T, group string, tests ...string) {
 	t.Helper()
-	files := snippetProgram(t, page, "_").files
-	files["page.md"] = read(t, "docs/"+page+".md")
+	files := map[string]string{"main.go": snippetSource(t, group)}
+	for _, page := range snippetPages[group] {
+		files[page+".md"] = read(t, "docs/"+page+".md")
+	}
 	for _, name := range tests {
 		files[name] = read(t, "test/integration/manual/testdata/"+name)
 	}

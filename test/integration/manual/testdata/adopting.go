@@ -1,5 +1,5 @@
-// This file declares the names that docs/adopting.md uses. It compiles only after TestPrograms has appended the page's
-// Go blocks.
+// This file declares the names that docs/adopting.md and its group in snippetPages use. It compiles only after
+// TestAdopting has appended their Go blocks.
 package main
 
 import (
@@ -14,6 +14,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/embedded"
 	"github.com/go-nearcache/nearcache/goredis"
 )

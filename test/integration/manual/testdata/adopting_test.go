@@ -309,7 +309,7 @@ func TestSubscribersThatInvalidateMultiplyLoads(t *testing.T) {
 		calls.Wait()
 		fmt.Println("loads for one write:", f.loads.Load())
 		if f.loads.Load() <= 100 {
-			t.Errorf("one write caused %d loads, and the page says over 100", f.loads.Load())
+			t.Errorf("one write caused %d loads, want over 100", f.loads.Load())
 		}
 	})
 }

@@ -1,4 +1,4 @@
-// TestGuide runs these tests beside guide.go and the Go blocks of docs/guide.md. The writing blocks run in badday.
+// TestGuide runs these tests beside guide.go and the Go blocks of the manual. The writing blocks run in badday.
 package main
 
 import (
@@ -44,6 +44,51 @@ func TestPrivateCA(t *testing.T) {
 		if _, err := openClient(t.Context(), c.url, c.file); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want an error with %q", name, err, c.want)
 		}
+	}
+}
+
+// configure applies the settings of some pages. The guide's config returns when the test ends.
+func configure(t *testing.T, pages ...string) {
+	original := config
+	t.Cleanup(func() { config = original })
+	for _, page := range pages {
+		for _, set := range settings[page] {
+			set()
+		}
+	}
+}
+
+func TestNewAcceptsEachPagesSettings(t *testing.T) {
+	for page := range settings {
+		t.Run(page, func(t *testing.T) {
+			configure(t, page)
+			client = newTestClient(t)
+			if _, err := newUsers(); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+func TestBatchOfMissingUsersIsCached(t *testing.T) {
+	configure(t, "batches", "ttls")
+	if config.LoadMany == nil {
+		t.Fatal("the page has not set LoadMany")
+	}
+	batches := 0
+	config.LoadMany = func(context.Context, []string) (map[string]User, error) { // an empty database
+		batches++
+		return nil, nil
+	}
+	virtualtime.Test(t, func(t *testing.T) {
+		client = newTestClient(t)
+		users = must(newUsers())
+		for range 3 {
+			must(users.GetMany(t.Context(), []string{"1", "2"}))
+		}
+	})
+	if batches != 1 {
+		t.Errorf("with NegativeTTL, three reads of missing users called LoadMany %d times, want once", batches)
 	}
 }
 
@@ -106,7 +151,7 @@ func TestWholeService(t *testing.T) {
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.URL)
 	var checks atomic.Int64
 	var handledIn atomic.Value // the trace of closeSockets
-	loadPage = func(context.Context, string) ([]Order, error) { return []Order{{"1"}}, nil }
+	loadPage := func(context.Context, string) ([]Order, error) { return []Order{{"1"}}, nil }
 	checkSessions = func(context.Context) { checks.Add(1) }
 	closeSockets = func(ctx context.Context, _ string) error {
 		handledIn.Store(trace.SpanContextFromContext(ctx).TraceID())
@@ -116,6 +161,9 @@ func TestWholeService(t *testing.T) {
 	url := "redis://" + redis.Addr()
 	redis.Kill()
 	check(start(t.Context(), nil, url, ""))
+	orders = must(newOrders(loadPage))
+	check(openBus(must(clientOptions(url, ""))))
+	go followLogouts()
 	must(orders.Get(t.Context(), "7:1"))
 	check(redis.Restart(t.Context()))
 	testutil.Eventually(t, "the node has subscribed", func() bool { return checks.Load() > 0 })
@@ -144,7 +192,7 @@ func TestWholeService(t *testing.T) {
 	testutil.Eventually(t, "the probe reports the recovery", func() bool { return answers("/readyz", `"ready":true`) })
 	testutil.Eventually(t, "the node has caught up after the gap", func() bool { return checks.Load() > 0 })
 
-	check(shutDown(new(http.Server)))
+	check(errors.Join(bus.Close(t.Context()), shutDown(new(http.Server)), busTelemetry.Close()))
 	if err := announceLogout(t.Context(), "42"); !errors.Is(err, broadcast.ErrClosed) {
 		t.Errorf("after the shutdown, the bus returns %v", err)
 	}

@@ -1,4 +1,4 @@
-// This program runs the blocks of the README's section "Messages and traces": see readmeMessages.
+// This program runs the blocks of the README's section "A message": see readmeMessage.
 package main
 
 import (
@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.opentelemetry.io/otel"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
 	"github.com/go-nearcache/nearcache"
@@ -25,10 +27,8 @@ func main() {
 	options, err := nearcache.ParseURL("redis://127.0.0.1:6379")
 	check(err)
 
-	// README: tracing
-
 	recorded := tracetest.NewInMemoryExporter()
-	tracers.RegisterSpanProcessor(sdktrace.NewSimpleSpanProcessor(recorded))
+	otel.GetTracerProvider().(*sdktrace.TracerProvider).RegisterSpanProcessor(sdktrace.NewSimpleSpanProcessor(recorded))
 
 	// README: reloader
 

@@ -1,4 +1,4 @@
-// TestRecipes runs these tests beside recipes.go and the Go blocks of docs/recipes.md.
+// TestGuide runs these tests of the features' pages, and of the examples to which they link.
 package main
 
 import (
@@ -11,16 +11,14 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/examples/recipes"
+	"github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
 var errDown = errors.New("the source is down")
-
-func must[V any](value V, err error) V {
-	check(err)
-	return value
-}
 
 // connect sets the page's variable client to a new node.
 func connect(t *testing.T, redis *nearcachetest.Redis) {
@@ -85,7 +83,7 @@ func TestMaxAge(t *testing.T) {
 				pages := must(nearcache.New(client, nearcache.Config[string]{
 					Name: "pages", Prefix: "page:", TTL: 10 * time.Second,
 					Load: func(ctx context.Context, key string) (string, error) {
-						obeyMaxAge(ctx, key, http.Header{"Cache-Control": c.directives, "Age": {c.age}})
+						recipes.ObeyMaxAge(ctx, key, http.Header{"Cache-Control": c.directives, "Age": {c.age}})
 						return upstream.load(ctx, key)
 					},
 				}))
@@ -142,7 +140,10 @@ func TestDirectory(t *testing.T) {
 		tenants := must(nearcache.New(client, nearcache.Config[string]{Name: "tenants", Prefix: "tenant:", Load: owner.load}))
 		config := nearcache.Config[User]{Name: "members", Prefix: "user:", Load: rows.load}
 		tagged := must(nearcache.NewTagged(client, config, tenantTags))
-		d := Directory{must(nearcache.NewKeyed[int64](tenants)), must(nearcache.NewKeyed[UserID](tagged))}
+		d := recipes.Directory[User]{
+			Tenants: must(nearcache.NewKeyed[int64](tenants)),
+			Members: must(nearcache.NewKeyed[recipes.MemberID](tagged)),
+		}
 		rename := func(name, tag, want string) {
 			t.Helper()
 			rows.set(User{Name: name}, nil)
@@ -158,8 +159,10 @@ func TestDirectory(t *testing.T) {
 		owner.wantCalls(t, 1)
 
 		owner.set("other", nil)
-		check(d.members.Invalidate(ctx, UserID{"acme", 42}, UserID{"other", 42}))
-		check(d.tenants.Delete(ctx, 42))
+		for _, tenant := range []string{"acme", "other"} {
+			check(d.Members.Delete(ctx, recipes.MemberID{Tenant: tenant, Number: 42}))
+		}
+		check(d.Tenants.Delete(ctx, 42))
 		must(d.User(ctx, 42))
 		rename("Edith", "tenant:acme", "Grace")
 		rename("Edith", "tenant:other", "Edith")
@@ -167,6 +170,68 @@ func TestDirectory(t *testing.T) {
 		owner.set("", nearcache.ErrNotFound)
 		if _, err := d.User(ctx, 43); !errors.Is(err, nearcache.ErrNotFound) {
 			t.Errorf("an unknown user has the error %v", err)
+		}
+	})
+}
+
+func TestTagsOfTypedKeys(t *testing.T) {
+	client = newTestClient(t)
+	tagged, err := nearcache.NewTagged(client, nearcache.Config[User]{Name: "users", Prefix: "user:"}, tenantTags)
+	check(err)
+	users, err := nearcache.NewKeyed[UserID](tagged)
+	check(err)
+	wanted := map[UserID]error{{"acme", 42}: nearcache.ErrNotFound, {"a:b", 42}: nearcache.ErrNotFound, {"a", 42}: nil}
+	for id := range wanted {
+		check(users.Set(ctx, id, User{Name: "Ada"}))
+	}
+	check(tagged.InvalidateTag(ctx, "tenant:acme"))
+	check(tagged.InvalidateTag(ctx, "tenant:a:b"))
+	for id, want := range wanted {
+		if _, err := users.Get(ctx, id); !errors.Is(err, want) {
+			t.Errorf("after InvalidateTag, the error of %v is %v, want %v", id, err, want)
+		}
+	}
+}
+
+func TestRenewal(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		redis := harness.StartMemory(t)
+		client = harness.Open(t, harness.OptionsFor(redis))
+		logins = must(nearcache.New(client, nearcache.Config[string]{Name: "logins", Prefix: harness.Prefix}))
+		check(logins.Set(ctx, "token", "42", nearcache.TTL(12*time.Hour)))
+		check(renew(ctx, "token"))
+		seconds := must(redis.Command(ctx, "TTL", harness.Prefix+"token").AsInt64())
+		if ttl := time.Duration(seconds) * time.Second; ttl < 23*time.Hour {
+			t.Errorf("a renewed session lasts for %v", ttl)
+		}
+	})
+}
+
+var _ = nearcache.Config[Token]{Entry: expiryOf}
+
+func TestInvalidateAllWithoutTagsSurvivesAnOutage(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		redis, faults := nearcachetest.NewRedis(t), nearcachetest.NewFaults(t)
+		options := nearcache.Options{Prefixes: []string{"user:"}}
+		options.Redis.DialCtxFn = faults.Dial
+		var rows source[string]
+		config := nearcache.Config[string]{Name: "users", Prefix: "user:", Load: rows.load}
+		noTags := func(string) []string { return nil }
+		first, second := redis.NewClient(t, options), redis.NewClient(t, options)
+		writer, reader := must(nearcache.NewTagged(first, config, noTags)), must(nearcache.NewTagged(second, config, noTags))
+		must(reader.Get(ctx, "42"))
+
+		faults.RefuseConnections()
+		faults.Cut(nearcachetest.Links | nearcachetest.Data)
+		rows.set("new", nil)
+		if err := writer.InvalidateAll(ctx); !errors.Is(err, nearcache.ErrPending) {
+			t.Errorf("InvalidateAll returned %v, want ErrPending", err)
+		}
+		faults.AcceptConnections()
+		check(first.WaitPending(ctx))
+		testutil.Eventually(t, "the reader has reconnected", func() bool { return second.Health().Ready })
+		if got := must(reader.Get(ctx, "42", nearcache.Fresh())); got != "new" {
+			t.Errorf("after the outage, the other node reads %q", got)
 		}
 	})
 }

@@ -81,6 +81,12 @@ func tag(w *world) recipe {
 	return w.afterRename(needsNoRepeat, invalidateTenant)
 }
 
+func emptying(w *world) recipe {
+	w.openUsers()
+	w.lateCommit = false // a limit on the page: the node does not repeat a scan
+	return w.afterRename(hidesOutage, emptyUsers)
+}
+
 func cacheAside(w *world) recipe {
 	config.NoMarkers = true
 	w.watch(must(nearcache.New(w.second, config)), id)

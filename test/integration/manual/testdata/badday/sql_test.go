@@ -6,6 +6,9 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -96,6 +99,42 @@ func guideRename(w *world) recipe {
 	return w.commitAndDelete("new", func(ctx context.Context) error { return rename(ctx, id, "new") })
 }
 
+// The platform may freeze the node after the response. So unless Redis is down, the handler leaves no work behind.
+func frozenHandler(w *world) recipe {
+	w.openUsers()
+	late := w.lateCommit
+	w.lateCommit = false // the handler outlasts a late commit, so this recipe ends that commit itself
+	return recipe{want: "new", run: func(ctx context.Context) error {
+		var commit sync.WaitGroup
+		defer commit.Wait()
+		if late {
+			w.oldRow.Store(&User{ID: 42, Name: oldName})
+			commit.Go(w.finishLateCommit)
+		}
+		request, response := httptest.NewRequestWithContext(ctx, "POST", "/?name=new", nil), httptest.NewRecorder()
+		request.SetPathValue("id", id)
+		handleRename(response, request)
+
+		succeeded := response.Code == http.StatusNoContent
+		if succeeded || w.outage == never {
+			w.wantNothingPending()
+		}
+		if !succeeded {
+			return errors.Join(fmt.Errorf("status %d", response.Code), ctx.Err())
+		}
+		return nil
+	}}
+}
+
+func (w *world) wantNothingPending() {
+	w.Helper()
+	ctx, cancel := context.WithTimeout(w.Context(), time.Millisecond)
+	defer cancel()
+	if err := client.WaitPending(ctx); err != nil {
+		w.Errorf("a freeze would stop an invalidation: %v", err)
+	}
+}
+
 type Order struct{ ID, Customer string }
 
 // changeList returns the recipe of a block that changes the orders of the customers 7 and 8. At first, 7 has one order,
@@ -151,6 +190,29 @@ func listRemove(w *world) recipe {
 	return w.changeList("", func(ctx context.Context) error { return removeOrder(ctx, oldName, "7") })
 }
 
+// moveOrders changes both pages of changeList.
+func moveOrders(ctx context.Context, tx *gorm.DB) error {
+	err := tx.Model(&Order{ID: oldName}).Update("customer", "8").Error
+	return errors.Join(err, changed(ctx, Tag{orders, "customer:7"}, Tag{orders, "customer:8"}))
+}
+
+func changedTags(w *world) recipe {
+	return w.changeList("8 has"+oldName, inWrite(func(tx *gorm.DB) error { return moveOrders(tx.Statement.Context, tx) }))
+}
+
+func nestedTags(w *world) recipe {
+	return w.changeList("8 has"+oldName, inWrite(func(tx *gorm.DB) error {
+		return write(tx.Statement.Context, func(ctx context.Context) error { return moveOrders(ctx, tx) })
+	}))
+}
+
+// inWrite returns a block that runs a transaction inside write.
+func inWrite(transaction func(*gorm.DB) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		return write(ctx, func(ctx context.Context) error { return orm.WithContext(ctx).Transaction(transaction) })
+	}
+}
+
 func sqlTransaction(w *world) recipe {
 	return w.commitAndDelete("new", func(ctx context.Context) error { return renameInTransaction(ctx, id, "new") })
 }
@@ -171,9 +233,7 @@ func nestedWrite(w *world) recipe {
 			return errors.Join(tx.Save(&User{ID: 42, Name: "new"}).Error, changed(ctx, userKey(42)))
 		})
 	}
-	return w.commitAndDelete("new", func(ctx context.Context) error {
-		return write(ctx, func(ctx context.Context) error { return orm.WithContext(ctx).Transaction(inner) })
-	})
+	return w.commitAndDelete("new", inWrite(inner))
 }
 
 func erasure(w *world) recipe {

@@ -1,5 +1,4 @@
-// This program declares the names that docs/loaders.md uses, and checks that its closure caches no uncommitted row.
-// It compiles only after TestPrograms has appended the page's Go blocks.
+// TestGuide runs these tests of docs/loaders.md.
 package main
 
 import (
@@ -7,39 +6,35 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
-	"log"
-	"strings"
+	"testing"
 
 	"github.com/go-nearcache/nearcache"
 )
 
-type User struct{ ID, Name string }
+func TestTypedKeys(t *testing.T) {
+	configure(t, "batches")
+	client = newTestClient(t)
+	typed := must(newTypedUsers(func(_ context.Context, id UserID) (User, error) { return User{Name: id.Tenant}, nil }))
+	key := UserID{"acme", 42}
+	if found := must(typed.GetMany(ctx, []UserID{key})); found[key].Name != "acme" {
+		t.Errorf("GetMany returns %v", found)
+	}
+}
 
-var (
-	config    nearcache.Config[User]
-	users     *nearcache.Cache[User]
-	queryUser func(ctx context.Context, tenant, id string) (User, error)
-)
-
-func main() {
-	ctx := context.Background()
-	options := nearcache.Options{Prefixes: []string{"user:"}}
-	options.Redis.InitAddress = []string{"127.0.0.1:6379"}
-	client, err := nearcache.Open(ctx, options)
-	check(err)
-	users, err = nearcache.New(client, nearcache.Config[User]{Name: "users", Prefix: "user:", RequestScoped: true})
-	check(err)
+func TestUncommittedRowIsNotCached(t *testing.T) {
+	client = newTestClient(t)
+	users = must(nearcache.New(client, nearcache.Config[User]{Name: "users", Prefix: "user:", RequestScoped: true}))
 
 	tx, err := sql.OpenDB(database{}).Begin()
 	check(err)
 	user, err := userInTransaction(ctx, tx, "42")
 	check(err)
 	if user.Name != "uncommitted" {
-		log.Fatalf("the transaction reads %+v", user)
+		t.Fatalf("the transaction reads %+v", user)
 	}
 	check(tx.Rollback())
 	if user, err := users.Get(ctx, "42"); !errors.Is(err, nearcache.ErrNotFound) {
-		log.Fatalf("after the rollback, the cache returns %+v, %v", user, err)
+		t.Fatalf("after the rollback, the cache returns %+v, %v", user, err)
 	}
 }
 
@@ -63,10 +58,4 @@ func (d database) QueryContext(context.Context, string, []driver.NamedValue) (dr
 func (database) Next(row []driver.Value) error {
 	row[0] = "uncommitted"
 	return nil
-}
-
-func check(err error) {
-	if err != nil {
-		log.Fatal(err)
-	}
 }

@@ -1,0 +1,103 @@
+// TestGuide runs these tests of the manual's advice for a Redis or a database that stalls.
+package main
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+	"github.com/go-nearcache/nearcache/nearcachetest"
+)
+
+// A read of a new tag waits for a write to Redis, which CLIENT PAUSE WRITE holds back while heartbeats go on.
+func TestListIsReadWhileRedisStalls(t *testing.T) {
+	read := func(options nearcache.Options) (err error) {
+		virtualtime.Test(t, func(t *testing.T) {
+			faults := nearcachetest.NewFaults(t)
+			options.Redis.DialCtxFn = faults.Dial
+			client = nearcachetest.NewRedis(t).NewClient(t, options)
+			orders = must(newOrders(func(context.Context, string) ([]Order, error) {
+				time.Sleep(queryTime)
+				return nil, nil
+			}))
+			must(orders.Get(ctx, "7:1"))
+			faults.Stall(nearcachetest.Data, nearcachetest.ToServer)
+			request, cancel := context.WithTimeout(ctx, time.Second) // as in serveUser
+			defer cancel()
+			_, err = orders.Get(request, "8:1")
+		})
+		return err
+	}
+	options := must(clientOptions("redis://127.0.0.1:1", "")) // the test client replaces the address
+	if err := read(options); err != nil {
+		t.Errorf("with the guide's options: %v", err)
+	}
+	options.RemoteTimeout = 0
+	if read(options) == nil {
+		t.Error("the default RemoteTimeout suffices, so the guide need not set it")
+	}
+}
+
+// startUsers sets the guide's variables for a table with the user 42.
+func startUsers(t *testing.T, databaseURL string) *redistest.Server {
+	db = must(sql.Open("pgx", databaseURL+"&default_query_exec_mode=exec"))
+	must(db.Exec("CREATE TABLE IF NOT EXISTS users AS SELECT '42' AS id, 'old' AS name"))
+	redis := redistest.Start(t, redistest.Config{})
+	options := must(clientOptions("redis://"+redis.Addr(), ""))
+	options.RemoteTimeout = time.Minute // for a busy machine
+	client = must(nearcache.Open(ctx, options))
+	t.Cleanup(func() { check(errors.Join(client.Close(ctx), db.Close())) })
+	users = must(newUsers())
+	return redis
+}
+
+func TestWriteThatTimesOutInAPoolersQueue(t *testing.T) {
+	pooler := postgrestest.Start(t).Pooler(t, "postgres")
+	for name, c := range map[string]struct {
+		rename renamer
+		want   error // of a read that does not load
+	}{
+		"a transaction keeps the item": {renameInTransaction, nil},
+		"execute drops it":             {rename, nearcache.ErrNotCached},
+	} {
+		t.Run(name, func(t *testing.T) {
+			startUsers(t, pooler)
+			must(users.Get(ctx, "42"))
+			defer must(db.Begin()).Rollback() // takes the pooler's only connection to PostgreSQL
+
+			request, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			if c.rename(request, "42", "new") == nil {
+				t.Fatal("the write has not waited in the queue")
+			}
+			check(client.WaitPending(ctx))
+			if _, err := users.Get(ctx, "42", nearcache.NoLoad()); !errors.Is(err, c.want) {
+				t.Errorf("the read returned %v, want %v", err, c.want)
+			}
+		})
+	}
+}
+
+func TestHandlerIgnoresOtherRequestsPendingDeletions(t *testing.T) {
+	redis := startUsers(t, postgrestest.Start(t).URL())
+	redis.Do(t, "ACL", "SETUSER", "default", "resetkeys", "~user:*")
+	defer redis.Do(t, "ACL", "SETUSER", "default", "allkeys")
+	if err := client.Invalidate(ctx, "orders:denied"); !errors.Is(err, nearcache.ErrPending) {
+		t.Fatalf("the denied deletion returned %v, want ErrPending", err)
+	}
+
+	request, response := httptest.NewRequest("POST", "/?name=new", nil), httptest.NewRecorder()
+	request.SetPathValue("id", "42")
+	handleRename(response, request)
+	if response.Code != http.StatusNoContent {
+		t.Errorf("a healthy request gets %d", response.Code)
+	}
+}
