@@ -1,6 +1,6 @@
 package broadcast_test
 
-// These tests show each limit and remedy in the section "Heavy traffic" of docs/messages.md.
+// These tests show the limits of heavy traffic in docs/messages.md#limits, and their remedies.
 
 import (
 	"context"

@@ -64,8 +64,8 @@ type committedCache interface {
 	Delete(ctx context.Context, key string) error
 }
 
-// recipes are the ways to write that survive the faults of this test. They come from docs/guide.md#writes and
-// docs/recipes.md.
+// recipes are the ways to write that survive the faults of this test. They come from docs/guide.md#writes,
+// docs/write-through.md and docs/postgres.md.
 func recipes() []recipe {
 	return []recipe{
 		{name: "delete", change: func(ctx context.Context, c *commits, cache committedCache, item int) error {

@@ -28,7 +28,7 @@ func newNestedCache(client *nearcache.Client, config nearcache.Config[uint64]) (
 	return nestedCache{derived, input}, err
 }
 
-// invalidate follows docs/recipes.md: Redis acknowledges the invalidation of the input before that of the derived item is sent.
+// invalidate follows docs/derived.md: Redis acknowledges the invalidation of the input before that of the derived item is sent.
 func (d nestedCache) invalidate(ctx context.Context, key string) error {
 	for {
 		err := d.input.Invalidate(context.WithoutCancel(ctx), key)
