@@ -235,3 +235,12 @@ func TestInvalidateAllWithoutTagsSurvivesAnOutage(t *testing.T) {
 		}
 	})
 }
+
+func TestHiddenColumnSurvivesTheCodec(t *testing.T) {
+	client = nearcachetest.NewClient(t, nearcache.Options{})
+	config := repositoryConfig
+	config.Load = func(context.Context, string) (Repository, error) { return Repository{Archived: true}, nil }
+	if !must(must(nearcache.New(client, config)).Get(ctx, "1")).Archived {
+		t.Error("an archived repository reads as active")
+	}
+}
