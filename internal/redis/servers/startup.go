@@ -55,8 +55,13 @@ func (s *Server) reach(ctx context.Context) error {
 	return s.pool.outlastStall(ctx, func() error { return s.pinned.Reach(ctx) })
 }
 
-// verify tests that an open server's invalidations arrive.
-func (s *Server) verify(ctx context.Context) error { return s.pool.protocol.verify(ctx, s) }
+// verify tests that an open server's invalidations arrive. The bus needs no test write, because it has passed a fence.
+func (s *Server) verify(ctx context.Context) error {
+	if s.pool.OnBus() {
+		return nil
+	}
+	return s.Tracking.verify(ctx)
+}
 
 // connect finds, opens and verifies the primaries, and then follows the topology in the background.
 func (p *primaries) connect(ctx context.Context) error {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
@@ -12,29 +11,10 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// tracked is the default protocol, in which each primary has a tracking connection in BCAST mode. That connection also
-// shows whether the server answers, is a primary, and owns its slots.
-type tracked struct{}
-
-func (tracked) String() string           { return "the tracking connection" }
-func (tracked) shownMode(s *Server) Mode { return s.Mode() }
-
-func (tracked) capabilities() Capabilities {
-	return Capabilities{SeesOtherWriters: true, PushesUnreadKeys: true, WatchesServers: true}
-}
-
-func (tracked) outage(s *Server) (time.Time, error) {
-	const noConnection = "no connection can be made for reads and writes"
-	switch err := s.pinned.DialFailure(); {
-	case err != nil && s.Degraded():
-		return s.pinned.FailingSince(), fmt.Errorf("%s: %w", noConnection, err)
-	case err != nil && s.Shard.Live():
-		return s.pinned.FailingSince(), fmt.Errorf("the tracking connection is live, but %s: %w", noConnection, err)
+func (p *Pool) connect(ctx context.Context) error {
+	if p.OnBus() {
+		return p.discover().connect(ctx)
 	}
-	return time.Time{}, nil
-}
-
-func (tracked) connect(ctx context.Context, p *Pool) error {
 	err := p.connectTracked(ctx)
 	if !errors.Is(err, tracking.ErrNoTracking) || p.Degrade {
 		return err
@@ -96,8 +76,8 @@ func (p *Pool) connectTracked(ctx context.Context) error {
 	return nil
 }
 
-// open opens the tracking connection and a data connection in parallel. A degraded server opens without tracking.
-func (tracked) open(ctx context.Context, s *Server) error {
+// openTracked opens the tracking connection and a data connection in parallel. A degraded server needs only the latter.
+func (s *Server) openTracked(ctx context.Context) error {
 	dialing, cancel := context.WithCancel(ctx)
 	defer cancel()
 	dialed := make(chan error, 1)
@@ -118,26 +98,4 @@ func (tracked) open(ctx context.Context, s *Server) error {
 		return s.Tracking.fail(errors.Join(err, s.Tracking.close(ctx)))
 	}
 	return nil
-}
-
-func (tracked) verify(ctx context.Context, s *Server) error { return s.Tracking.verify(ctx) }
-func (tracked) check(context.Context, *Server)              {}
-func (tracked) moved(*Server)                               {}
-
-// unreachable reports whether the tracking connection is down. A degraded server may have none. It is unreachable only
-// if the last attempt to track failed for another reason than a refusal of tracking.
-func (tracked) unreachable(s *Server) bool {
-	if !s.Degraded() {
-		return !s.Shard.Live()
-	}
-	status := s.Status()
-	return !status.Live && status.LastError != nil && !errors.Is(status.LastError, tracking.ErrNoTracking)
-}
-
-// claims reports whether a heartbeat has confirmed that the server owns the key's slot. Without that check, the slot
-// could arrive and leave between two heartbeats, and nothing would flush its entries from L1. claims is always true for
-// a degraded server, whose entries have a short TTL.
-func (tracked) claims(s *Server, prefix, key string) bool {
-	slots := s.slots()
-	return s.Degraded() || slots != nil && slots.Has(tracking.Slot(prefix, key))
 }
