@@ -9,47 +9,66 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-// Close implements Client.Close. After ctx has ended, all remaining steps share one RemoteTimeout. Its last quarter is
-// reserved for closing the connections.
+// Close implements Client.Close. It also cleans up after a failed Open.
 func (n *Node) Close(ctx context.Context) error {
 	if !n.closed.CompareAndSwap(false, true) {
 		return background.Wait(ctx, n.done)
 	}
 	defer close(n.done)
-	n.Servers.Suspend()
-	// Send pending invalidations first, because a stuck loader may use up all the time.
-	n.Remote.PendingDeletions.Attempt("")
-	n.Remote.PendingAnnouncements.Attempt("")
+
+	// After ctx has ended, the remaining steps share one RemoteTimeout. Its last quarter is reserved for step 7.
 	grace := n.RemoteTimeout * 3 / 4
 	graceOver, cancelGrace := outlast(ctx, grace)
 	defer cancelGrace()
 	overdue, cancel := outlast(ctx, n.RemoteTimeout)
 	defer cancel()
+
+	// 1. Stop serving from L1. A hit does not check n.closed, and invalidations stop arriving in step 7.
+	n.Servers.Suspend()
+
+	// 2. Start to send the pending invalidations, because a stuck loader may use up all the time in step 4.
+	store := n.Remote
+	store.PendingDeletions.Attempt("")
+	store.PendingAnnouncements.Attempt("")
+
+	// 3. Stop the loops, which would otherwise add work and invalidations while steps 4 and 5 wait.
 	stopping := joinNew(ctx, n.Mirrors.close(ctx), n.Background.Stop(ctx))
-	unfinished := n.Remote.Close(ctx, graceOver, grace)
+	store.StopWatchingFailovers(ctx)
+
+	// 4. Wait for running loads and writes, because each one that fails can leave a pending invalidation.
+	running := n.Work.Close(ctx, grace)
+
+	// 5. Deliver the invalidations. A second deletion becomes a pending one, and each deletion queues an announcement.
+	// The registrations of per-key tracking come last, because they only waste memory in Redis.
+	store.FlushSecondDeletions(ctx)
+	undeleted := store.PendingDeletions.Close(ctx, graceOver)
+	unannounced := store.PendingAnnouncements.Close(ctx, graceOver)
+	store.Registrations.Flush(graceOver)
+
+	// 6. Release the readers that still wait, and shut the caches down. Step 5 needed them to find tagged items.
 	n.wakeAll()
 	for _, c := range n.Caches.All() {
 		c.Shutdown()
 	}
-	return joinNew(ctx, unfinished, stopping, n.disconnect(ctx, overdue))
-}
 
-// disconnect closes the connections, and then L1. It stops waiting for the connections when overdue ends. Closing can
-// be slow: rueidis waits a second for each connection to an unresponsive server, and a dial may run the user's code.
-func (n *Node) disconnect(ctx, overdue context.Context) (err error) {
-	n.Servers.Suspend() // L1 must stop serving before invalidations stop arriving
+	// 7. Close the connections, which step 5 needed, even through a failover. That can be slow: rueidis waits a second
+	// for each connection to an unresponsive server, and a dial may run the user's code.
 	closed := make(chan error, 1)
 	go func() {
-		stopping := n.topology.Stop(overdue) // first, so that no server opens while the others close
-		closed <- joinNew(ctx, stopping, n.Peers.Close(ctx), n.Servers.Close(ctx))
+		following := n.topology.Stop(overdue) // first, so that no server opens while the others close
+		closed <- joinNew(ctx, following, n.Peers.Close(ctx), n.Servers.Close(ctx))
 	}()
+	var closing error
 	select {
-	case err = <-closed:
+	case closing = <-closed:
 	case <-overdue.Done():
-		err = fmt.Errorf("nearcache: connections are still closing in the background: %w", background.Cause(ctx))
+		closing = fmt.Errorf("nearcache: connections are still closing in the background: %w", background.Cause(ctx))
 	}
+
+	// 8. Release L1 and the instruments, which the connections' callbacks have used until now.
 	n.Local.Close()
-	return errors.Join(err, n.Telemetry.Close())
+	closing = errors.Join(closing, n.Telemetry.Close())
+	return joinNew(ctx, errors.Join(running, undeleted, unannounced), stopping, closing)
 }
 
 // outlast returns a context that ends the duration by after ctx has ended.
