@@ -41,7 +41,7 @@ func (p *Pool) Survey(ctx context.Context, unused string) *Survey {
 	}
 	v.summarize()
 	if len(v.visited) > 0 || !v.Unknown.Empty() {
-		p.Refresh()
+		p.Refresh("a scan has found an unknown owner of slots")
 	}
 	return v
 }

@@ -118,7 +118,7 @@ func (t *Tracking) disconnected(err error) {
 	s.pinned.Lost(errors.Is(err, tracking.ErrNotPrimary) || errors.Is(err, conn.ErrNotPrimary))
 	t.canary.stopWaiting()
 	s.pool.Listener.Wake()
-	s.pool.Refresh()
+	s.pool.Refresh("a server's invalidations have stopped")
 }
 
 // Confirm implements tracking.Handler.
