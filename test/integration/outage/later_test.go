@@ -10,6 +10,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -140,5 +141,32 @@ func TestCloseBeforeRedisIsThere(t *testing.T) {
 		if err := client.Fence(t.Context()); !errors.Is(err, nearcache.ErrClosed) {
 			t.Error(err)
 		}
+	})
+}
+
+func TestLateStartReportsWhyItsTestWriteFails(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		const cause = "caused no invalidation"
+		server := StartMemory(t)
+		server.SetLatency(time.Millisecond) // Health is then also sampled during the attempts
+		server.DropPushes(true)
+		server.Kill()
+		var logs Logs
+		options := OptionsFor(server)
+		options.StartWithoutRedis, options.Logger = true, logs.Logger()
+		client := Open(t, options)
+		server.Refuse(memory.None)
+		time.Sleep(2 * time.Second)
+		for range 2000 {
+			time.Sleep(time.Millisecond)
+			if health := client.Health(); health.Ready || !strings.Contains(health.Reason, cause) {
+				t.Fatalf("ready: %t, reason: %s", health.Ready, health.Reason)
+			}
+		}
+		if n := strings.Count(logs.String(), cause); n != 1 {
+			t.Errorf("the log names the cause %d times", n)
+		}
+		server.DropPushes(false)
+		AwaitReady(t, client)
 	})
 }

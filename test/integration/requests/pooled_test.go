@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
@@ -96,5 +97,34 @@ func TestSlowRedisLeavesTheContextAlone(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// An announcement goes on after its caller has left, too.
+func TestAnnouncementsLeaveTheContextAlone(t *testing.T) {
+	modes := map[string]nearcache.TrackingPolicy{"Degrade": nearcache.Degrade, "RequireBus": nearcache.RequireBus}
+	for name, mode := range modes {
+		RunVirtual(t, name, func(t *testing.T) {
+			network := broadcast.NewNetwork(broadcast.NetworkOptions{})
+			bus, err := broadcast.New(broadcast.Options{Transport: network.Transport()})
+			Check(t, err)
+			t.Cleanup(func() { Check(t, bus.Close(context.Background())) })
+			options := OptionsFor(StartMemory(t))
+			options.Tracking, options.Bus = mode, bus
+			for _, call := range callsToRedis(t, options) {
+				for _, timeout := range []time.Duration{0, patience} {
+					if timeout > 0 {
+						network.Disconnect()
+					}
+					request, cancel := context.WithTimeout(t.Context(), timeout)
+					ctx := &pooledContext{t: t, request: request}
+					_ = call(ctx)
+					ctx.recycled.Store(true) // any later use fails the test
+					cancel()
+					network.Connect()
+					time.Sleep(5 * time.Second)
+				}
+			}
+		})
 	}
 }
