@@ -45,7 +45,7 @@ func (n *Node) Close(ctx context.Context) error {
 	unannounced := store.PendingAnnouncements.Close(ctx, graceOver)
 	store.Registrations.Flush(graceOver)
 
-	// 6. Release the readers that still wait, and shut the caches down. Step 5 needed them to find tagged items.
+	// 6. Release the readers that still wait, and shut the caches down. Until now, steps 4 and 5 could report events.
 	n.wakeAll()
 	for _, c := range n.Caches.All() {
 		c.Shutdown()
