@@ -65,7 +65,7 @@ func (n *Node) Close(ctx context.Context) error {
 		closing = fmt.Errorf("nearcache: connections are still closing in the background: %w", background.Cause(ctx))
 	}
 
-	// 8. Release L1 and the instruments, which the connections' callbacks have used until now.
+	// 8. Release L1 and the instruments last, because the connections' callbacks use them.
 	n.Local.Close()
 	closing = errors.Join(closing, n.Telemetry.Close())
 	return joinNew(ctx, errors.Join(running, undeleted, unannounced), stopping, closing)

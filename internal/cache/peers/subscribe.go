@@ -46,8 +46,11 @@ func (l *Link) subscribe(ctx context.Context) error {
 func (l *Link) SubscribeLater(ctx context.Context, cause error) {
 	var repeats errs.Repeats
 	failed := func(ctx context.Context, err error) {
-		l.setStatus(func(s *tracking.Status) { s.Live, s.LastError = false, err })
-		if repeats.Logs(err.Error()) {
+		l.setStatus(func(s *tracking.Status) {
+			s.Live, s.LastError = false, err
+			s.Epoch = 0 // the first subscription is no reconnect
+		})
+		if !l.BusClosed() && repeats.Logs(err.Error()) {
 			l.Logger.WarnContext(ctx, "nearcache: the node has not subscribed to its bus; will try again",
 				slog.String("broker", l.broker()), slog.String("error", err.Error()))
 		}

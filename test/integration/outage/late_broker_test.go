@@ -2,6 +2,7 @@ package outage_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
@@ -172,6 +174,9 @@ func TestLateSubscriberDropsWhatItHasMissed(t *testing.T) {
 			Want(t, reads, "k", "new")
 			bypassed := NewCache(t, late, nearcache.Config[string]{Name: "bypassed", Prefix: Prefix + "b:"})
 			Eventually(t, "the bypass arrives", func() bool { return bypassed.Bypass() == nearcache.BypassL1 })
+			if n := extension.NodeOf(late).Peers.Snapshot().Reconnects; n != 0 {
+				t.Errorf("the first subscription counts as %d reconnects", n)
+			}
 			if n := strings.Count(logs.String(), notSubscribed); n != 1 {
 				t.Errorf("%d warnings:\n%s", n, logs.String())
 			}
@@ -207,4 +212,41 @@ func TestNodeWithoutItsBrokerWritesAndClosesAtOnce(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A stalledSender subscribes, but never gets a message to the broker.
+type stalledSender struct{ broadcast.Transport }
+
+func (stalledSender) Send(ctx context.Context, _ broadcast.Frame) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestFailedOpenDoesNotWaitForTheBroker(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server, network := StartMemory(t), broadcast.NewNetwork(broadcast.NetworkOptions{})
+		server.Kill()
+		bus, err := broadcast.New(broadcast.Options{Transport: stalledSender{network.Transport()}})
+		Check(t, err)
+		defer func() { _ = bus.Close(Bounded(t)) }() // the broker accepts no farewell either
+		var logs Logs
+		options := startsAnyway(server, bus, &logs)
+		options.StartWithoutRedis = false
+		began := time.Now()
+		_, err = nearcache.Open(Bounded(t), options)
+		if took := time.Since(began); err == nil || took >= options.RemoteTimeout || logs.String() != "" {
+			t.Errorf("got %v after %v, and the log %q", err, took, logs.String())
+		}
+	})
+}
+
+func TestOpenRefusesAClosedBus(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		bus := newBus(t, broadcast.NewNetwork(broadcast.NetworkOptions{}))
+		Check(t, bus.Close(t.Context()))
+		_, err := nearcache.Open(t.Context(), startsAnyway(StartMemory(t), bus, new(Logs)))
+		if !errors.Is(err, broadcast.ErrClosed) {
+			t.Errorf("got %v, want ErrClosed of the bus", err)
+		}
+	})
 }
