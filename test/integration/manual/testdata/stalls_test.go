@@ -7,12 +7,16 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
@@ -59,8 +63,16 @@ func startUsers(t *testing.T, databaseURL string) *redistest.Server {
 	return redis
 }
 
-func TestWriteThatTimesOutInAPoolersQueue(t *testing.T) {
-	pooler := postgrestest.Start(t).Pooler(t, "postgres")
+// hasQueue reports whether a client of PgBouncer waits for a connection to PostgreSQL.
+func hasQueue(poolerURL string) bool {
+	console := must(pgconn.Connect(ctx, poolerURL+"&dbname=pgbouncer"))
+	defer console.Close(ctx)
+	cells := slices.Concat(must(console.Exec(ctx, "SHOW CLIENTS").ReadAll())[0].Rows...)
+	return slices.ContainsFunc(cells, func(cell []byte) bool { return string(cell) == "waiting" })
+}
+
+func TestWriteThatEndsInAPoolersQueue(t *testing.T) {
+	server := postgrestest.Start(t)
 	for name, c := range map[string]struct {
 		rename renamer
 		want   error // of a read that does not load
@@ -69,14 +81,19 @@ func TestWriteThatTimesOutInAPoolersQueue(t *testing.T) {
 		"execute drops it":             {rename, nearcache.ErrNotCached},
 	} {
 		t.Run(name, func(t *testing.T) {
+			pooler := server.Pooler(t, "postgres")
 			startUsers(t, pooler)
 			must(users.Get(ctx, "42"))
 			defer must(db.Begin()).Rollback() // takes the pooler's only connection to PostgreSQL
 
-			request, cancel := context.WithTimeout(ctx, time.Second)
+			request, cancel := context.WithCancel(ctx)
 			defer cancel()
-			if c.rename(request, "42", "new") == nil {
-				t.Fatal("the write has not waited in the queue")
+			result := make(chan error, 1)
+			go func() { result <- c.rename(request, "42", "new") }()
+			testutil.Eventually(t, "the write waits in the queue", func() bool { return hasQueue(pooler) })
+			cancel()
+			if <-result == nil {
+				t.Fatal("the write has succeeded")
 			}
 			check(client.WaitPending(ctx))
 			if _, err := users.Get(ctx, "42", nearcache.NoLoad()); !errors.Is(err, c.want) {
