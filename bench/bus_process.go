@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"runtime/pprof"
 	"slices"
 	"strings"
 	"sync"
@@ -89,17 +88,11 @@ func (f *busFleet) receive(size int) {
 }
 
 func (f *busFleet) turn(turn busTurn) (cost busCost, err error) {
-	if turn.Profile != "" {
-		file, err := os.Create(turn.Profile)
-		if err != nil {
-			return cost, err
-		}
-		defer file.Close()
-		if err := pprof.StartCPUProfile(file); err != nil {
-			return cost, err
-		}
-		defer pprof.StopCPUProfile()
+	stopProfile, err := profileCPU(turn.Profile)
+	if err != nil {
+		return cost, err
 	}
+	defer stopProfile()
 	payload := make([]byte, turn.Scenario.Bytes)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"runtime"
-	"runtime/pprof"
 	"slices"
 	"time"
 
@@ -115,17 +113,11 @@ func serveShop(ctx context.Context, id string) error {
 
 // observe calls send, and adds the cost of its requests to its result.
 func (s *shop) observe(ctx context.Context, profile string, send func() (shopResult, error)) (r shopResult, err error) {
-	if profile != "" {
-		file, err := os.Create(profile)
-		if err != nil {
-			return r, err
-		}
-		defer file.Close()
-		if err := pprof.StartCPUProfile(file); err != nil {
-			return r, err
-		}
-		defer pprof.StopCPUProfile()
+	stopProfile, err := profileCPU(profile)
+	if err != nil {
+		return r, err
 	}
+	defer stopProfile()
 	var before, after runtime.MemStats
 	commandsBefore, _, beforeErr := countsOf(ctx, s.server)
 	s.db.queries.Store(0)
