@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
@@ -115,6 +116,33 @@ func TestAbandonedMessageFreesItsRoomAtOnce(t *testing.T) {
 				if string(got) != c.want || len(r.Gaps()) > 0 {
 					t.Errorf("got %q and the gaps %v, want %q and none", got, r.Gaps(), c.want)
 				}
+			})
+		})
+	}
+}
+
+func TestFlushThatGivesUpLeavesTheErrorToTheNext(t *testing.T) {
+	for name, otherTopic := range map[string]bool{"dropped afterwards": false, "dropped before, on another topic": true} {
+		t.Run(name, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
+				g, publisher, _ := gatedPair(t, broadcast.Options{Heartbeat: time.Hour})
+				outcome := broadcast.ErrRejected
+				if otherTopic {
+					testutil.Check(t, publisher.Enqueue(t.Context(), broadcast.Message{Topic: "other"}))
+					g.gate <- broadcast.ErrRejected
+					outcome = nil
+				}
+				testutil.Check(t, publisher.Enqueue(t.Context(), broadcast.Message{Topic: "topic"}))
+				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+				defer cancel()
+				if err := publisher.Flush(ctx); !errors.Is(err, context.DeadlineExceeded) {
+					t.Fatalf("Flush returns %v while the broker hangs", err)
+				}
+				g.gate <- outcome
+				if err := publisher.Flush(t.Context()); !errors.Is(err, broadcast.ErrRejected) {
+					t.Errorf("the next Flush returns %v, want the dropped message's error", err)
+				}
+				testutil.Check(t, publisher.Flush(t.Context()))
 			})
 		})
 	}
