@@ -140,3 +140,43 @@ func TestFenceWaitsForAMergedGap(t *testing.T) {
 		}
 	})
 }
+
+// One reload runs, and another waits. A login arrives behind them, and then another node's logout is lost.
+func TestOlderLoginDoesNotUndoALostLogout(t *testing.T) {
+	for name, reconnects := range map[string]bool{"first connection": false, "just after a reconnect": true} {
+		t.Run(name, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
+				network := broadcast.NewNetwork(broadcast.NetworkOptions{})
+				link := newFlakyLink(network, 0)
+				var database, session atomic.Value
+				database.Store("none")
+				handler := reloading(func(context.Context, broadcast.Gap) {
+					session.Store(database.Load())
+					time.Sleep(time.Second)
+				})
+				handler.Message = func(_ context.Context, m broadcast.Message) error {
+					session.Store(string(m.Payload))
+					return nil
+				}
+				s := subscribe(t, newBus(t, broadcast.Options{Transport: link}), handler)
+				if reconnects {
+					network.Disconnect()
+					network.Connect()
+				}
+				for _, state := range []string{"none", "none", "logged in", "logged out"} {
+					time.Sleep(time.Millisecond)
+					bus := newBus(t, broadcast.Options{Transport: network.Transport()})
+					database.Store(state)
+					link.dropping.Store(state != "logged in")
+					publish(t, bus, state)
+					link.dropping.Store(false)
+					testutil.Check(t, bus.Close(t.Context())) // its last heartbeat reveals the hole
+				}
+				testutil.Check(t, s.Fence(t.Context()))
+				if got := session.Load(); got != "logged out" {
+					t.Errorf("after a fence, the session is %q", got)
+				}
+			})
+		})
+	}
+}
