@@ -17,7 +17,6 @@ var excerpts = []struct {
 }{
 	{"../README.md", "staleness and speed", (*quoter).stalenessAndSpeed},
 	{"../docs/adopting.md", "build", (*quoter).build},
-	{"../docs/modes.md", "figures", (*quoter).figures},
 	{"../docs/modes.md", "scale", (*quoter).scale},
 }
 
@@ -101,39 +100,6 @@ func (q *quoter) build() string {
 	const format = "A small HTTP service with one cached type has a stripped binary of %s.\n" +
 		"Rebuilding it after an edit takes a CPU time of %s.\n"
 	return fmt.Sprintf(format, both("binary"), both("edit of the handler"))
-}
-
-// quotedFigures are the rows of the table in docs/modes.md.
-var quotedFigures = []struct{ label, suite, measurement string }{
-	{"a hit, against otter with a TTL", "hit", "hit, against otter's GetIfPresent with TTL"},
-	{"a hit with one tag, against a hit without", "features", "a hit with one tag, against a plain hit"},
-	{"a `Get` hit of the go-redis drop-in", "goredis", "Get: attached"},
-	{"the same with go-redis's built-in cache", "goredis", "Get: own cache"},
-	{"a miss that Redis serves, p50, against `GET` and `PTTL`", "miss", "miss, p50 against a bare GET and PTTL"},
-	{
-		"`GetMany` of 100 keys with 10 misses, p50, against an `MGET` of the 10", "getmany",
-		"GetMany of 100 with 10 missing, p50 against an MGET of the 10",
-	},
-	{"`Delete`, p50, against `DEL`", "delete", "Delete, p50 against a bare DEL"},
-	{"the same with a context that can end, which costs a goroutine", "delete", "the same, with a context that can end"},
-	{
-		"from a write to its eviction, p50, against the push alone", "invalidate",
-		"write to evict, p50 against the bare push",
-	},
-	{"Redis's writes with 10 nodes, against none", "trackers", "10 trackers of the written prefix"},
-	{"Redis's writes with 100 unrelated prefixes, against none", "trackers", "1 tracker of 100 other prefixes"},
-	{"heap of a full L1 with values of 32 B, against `MaxBytes`", "memory", "heap against MaxBytes, values of 32 B"},
-	{"the same with values of 1 KiB", "memory", "heap against MaxBytes, values of 1024 B"},
-	{"heap of 2,000 empty caches", "caches", "memory of 2,000 empty caches"},
-}
-
-func (q *quoter) figures() string {
-	t := table{{"measurement", "result", "suite"}}
-	for _, f := range quotedFigures {
-		link := fmt.Sprintf("[%s](../bench/%s#%[1]s)", f.suite, resultsFile)
-		t = append(t, []string{f.label, q.result(f.suite, f.measurement), link})
-	}
-	return t.markdown()
 }
 
 // scale quotes workload B.

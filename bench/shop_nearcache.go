@@ -12,7 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache"
 )
 
-// A nearShop has the settings of docs/guide.md. It records all spans and metrics, and exports them nowhere.
+// A nearShop has the settings of docs/guide.md, except for RemoteTimeout. It records all spans and metrics, and exports
+// them nowhere.
 type nearShop struct {
 	tracers    *sdktrace.TracerProvider
 	client     *nearcache.Client
