@@ -112,6 +112,7 @@ func (t *Telemetry) Name() string { return t.name }
 
 // Close unregisters what [Telemetry.Observe] registered, waits for a callback that is running, and frees the client's name. Spans and
 // measurements that come later are still recorded. Close may be called again. A callback must not call it.
+// The SDK keeps the series of histograms.
 func (t *Telemetry) Close() error {
 	t.mu.Lock()
 	observers := t.observers
