@@ -37,7 +37,7 @@ func (r *restored) UnmarshalJSON(data []byte) error { return json.Unmarshal(data
 
 type generatedMessage struct {
 	Hash          string `json:"-" protobuf:"bytes,1"`
-	XXX_sizecache int32  `json:"-"` //nolint:staticcheck // the name that protoc generates
+	XXX_sizecache int32  `json:"-"` // the name that protoc generates
 }
 
 func (*generatedMessage) ProtoMessage() {}
