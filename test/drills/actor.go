@@ -89,7 +89,7 @@ type actor struct {
 	drill     *drill
 	client    *drillClient
 	phase     phase
-	ownPrefix string // nobody else tracks it
+	ownPrefix string // no other client tracks it
 	tap       *tap
 
 	subject  atomic.Pointer[subject] // nil until it has started

@@ -43,6 +43,16 @@ func (c *drillClient) phases() []phase {
 	return commonPhases
 }
 
+// writePrefix returns the prefix of the client's writes in a phase. A drop-in client shares it with its plain client,
+// so that both write to the same shards at the same times. Retries outlast an outage only if they begin late in it.
+func (c *drillClient) writePrefix(p phase) string {
+	name := c.name
+	if c.dropIn {
+		name = c.plain
+	}
+	return fmt.Sprintf("drill:own:%s:%s:", name, p)
+}
+
 const (
 	plainRueidis = "rueidis"
 	plainGoRedis = "go-redis"

@@ -81,7 +81,7 @@ func runDrill(ctx context.Context, request drillRequest) (_ []*outcome, err erro
 	for _, c := range d.clients {
 		for _, p := range c.phases() {
 			d.actors = append(d.actors, &actor{
-				drill: d, client: c, phase: p, ownPrefix: fmt.Sprintf("drill:own%d:", len(d.actors)),
+				drill: d, client: c, phase: p, ownPrefix: c.writePrefix(p),
 				tap: &tap{site: d.site, dialTimeout: dialTimeout, lifetime: e.lifetime},
 			})
 		}

@@ -47,6 +47,9 @@ func TestDrillRules(t *testing.T) {
 			plain.tallies[readCall].failed = 1
 		}, failedStart, true},
 		{"failed read", "Attach", func(o, plain *outcome) { o.tallies[readCall].failed, plain.tallies[writeCall].failed = 1, 1 }, failedCall, false},
+		{"failed write", "Attach", func(o, plain *outcome) {
+			o.tallies[writeCall].failed, plain.tallies[readCall].failed = 1, 1
+		}, failedCall, false},
 		{"fails like its plain client", "Attach", func(o, plain *outcome) { o.tallies[readCall].failed, plain.tallies[readCall].failed = 9, 1 }, "", false},
 		{"late start", "cache", func(o, _ *outcome) { o.tallies[startCall].overrun = time.Second }, lateStart, true},
 		{"late call", "pubsub", func(o, _ *outcome) { o.tallies[unusualCall].overrun = time.Second }, lateCall, true},
