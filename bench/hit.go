@@ -149,8 +149,9 @@ func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, err
 		other := slices.IndexFunc(contenders, func(c contender) bool { return c.name == name })
 		return pairedRatio(contenders[0], contenders[other], 1, rounds)
 	}
+	againstTTL := against("ristretto with TTL")
 	return append(rows[1:],
-		atMost("hit, against ristretto with TTL", against("ristretto with TTL"), 0.5, ""),
+		atMost("hit, against ristretto with TTL", againstTTL, 0.5, ""),
 		atMost("hit, against ristretto without", against("ristretto"), 1.5, ""),
 		atMost("hit, against otter's GetIfPresent with TTL", against("otter GetIfPresent with TTL"), 0.75, ""),
 		atLeast("rueidis DoCache hit, against a hit", ratio(one["rueidis DoCache"], near), 2.5, raced(one["rueidis DoCache"], near)),
@@ -162,7 +163,7 @@ func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, err
 		atMost("two goroutines that read one key, time of a hit against one's", ratio(two["nearcache, one key"], one["nearcache, one key"]), 0.75,
 			fmt.Sprintf(" (ristretto %.2f×)", ratio(two["ristretto, one key"], one["ristretto, one key"]))),
 		row{what: "hit while a loader runs, with a context five levels deep, against a hit",
-			figure: fmt.Sprintf("%.2f×", loading/ratio(near, one["ristretto with TTL"]))},
+			figure: fmt.Sprintf("%.2f×", loading/againstTTL)},
 		row{"allocations of a hit", fmt.Sprintf("%.2f", allocations(contenders[0])), "0", allocations(contenders[0]) < 0.01},
 	), nil
 }
@@ -188,15 +189,16 @@ func hitWhileLoading(ctx context.Context, cache *nearcache.Cache[*product], ids 
 	for i := range level(5) {
 		deep = context.WithValue(deep, i, i)
 	}
-	times := race([]contender{{"reference", reference}, {"hit", func(_, count int) {
+	hit := contender{"hit", func(_, count int) {
 		for i := range count {
 			if p, err := cache.Get(deep, ids[i&(len(ids)-1)]); err != nil || p.Name == "" {
 				panic(err)
 			}
 		}
-	}}}, 1, rounds)
+	}}
+	relative := pairedRatio(hit, contender{"reference", reference}, 1, rounds)
 	close(release)
-	return ratio(times["hit"], times["reference"]), <-ended
+	return relative, <-ended
 }
 
 func bareRistretto(ids []string, ttl time.Duration) (*ristretto.Cache[string, *product], error) {
