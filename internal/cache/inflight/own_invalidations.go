@@ -14,10 +14,10 @@ const (
 
 // The invalidations that each kind of load causes on its own node.
 const (
-	NoInvalidations       OwnInvalidations = 0
-	LoadInvalidations                      = 2*ownPush + ownEviction // the load writes a lease, and then its result
-	RefreshInvalidations                   = ownPush + ownEviction   // a refresh writes only its result
-	ElectionInvalidations                  = 2 * ownPush             // a refresh sets and deletes a lock key
+	NoInvalidations          OwnInvalidations = 0
+	LoadInvalidations                         = 2*ownPush + ownEviction // the load writes a lease, and then its result
+	RefreshInvalidations                      = ownPush + ownEviction   // a refresh writes only its result
+	RefreshLockInvalidations                  = 2 * ownPush             // a refresh sets and deletes a lock key
 )
 
 // ExcludeFromStats announces the invalidations that this node's next commands will cause for a key, so that the
