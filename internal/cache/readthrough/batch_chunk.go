@@ -1,0 +1,85 @@
+package readthrough
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// nextChunk gives flights to the first keys, until the read leads limit flights. A limit of 0 means as many as fit into
+// one round trip. nextChunk returns those flights, and the keys that it has not reached.
+func (r *read) nextChunk(keys []keyRead, limit int) (led []*flight, rest []keyRead) {
+	for i := range keys {
+		s := &keys[i]
+		if s.answered {
+			continue
+		}
+		r.joinOrLead(s)
+		if !s.leads {
+			continue
+		}
+		if led == nil {
+			limit = cmp.Or(limit, r.chunkSize(keys[i:]))
+			led = make([]*flight, 0, limit)
+		}
+		led = append(led, s.flight)
+		if len(led) == limit {
+			return led, keys[i+1:]
+		}
+	}
+	return led, nil
+}
+
+// chunkSize returns how many of the keys one part takes. A read that shares no flights needs only one part.
+func (r *read) chunkSize(keys []keyRead) int {
+	if len(keys) == 1 || !r.plan.strategy.shared() {
+		return len(keys)
+	}
+	return min(len(keys), r.Node.Remote.BatchKeys(r.Keys.Prefix, keys[0].Key, &r.itemSize))
+}
+
+func failUnanswered(keys []keyRead, err error) {
+	for i := range keys {
+		if s := &keys[i]; !s.answered {
+			s.setAnswer(Result{Err: err})
+		}
+	}
+}
+
+// patience is how long a reader with a late part still waits for Redis: half its remaining time. The other half is for
+// a hedged load.
+func (r *read) patience() time.Duration { return r.plan.schedule.deadline.Sub(localcache.Now()) / 2 }
+
+// lacksTimeFor reports whether the remaining parts would exceed the reader's patience, if each of them is late too.
+func (r *read) lacksTimeFor(rest []keyRead, keysPerChunk int) bool {
+	keys := 0
+	for i := range rest {
+		if !rest[i].answered {
+			keys++
+		}
+	}
+	chunks := (keys + keysPerChunk - 1) / keysPerChunk
+	return time.Duration(chunks)*r.hedgeDelay() > r.patience()
+}
+
+// sendRest sends all remaining keys at once, because a reader cannot hedge until it has sent its last part. These
+// keys have already waited for a late part, so they count as late within the reader's patience.
+func (r *read) sendRest(rest []keyRead) {
+	flights, _ := r.nextChunk(rest, len(rest))
+	if len(flights) == 0 {
+		return
+	}
+	waited := max(r.hedgeDelay()-r.patience(), 0)
+	for _, f := range flights {
+		f.status.backdate(waited)
+	}
+	// One fetch would send its round trips one after the other, and so take longer than late parts, which overlap.
+	keysPerFetch := max(r.chunkSize(rest), 1+(len(flights)-1)/background.MaxParallel)
+	for some := range slices.Chunk(flights, keysPerFetch) {
+		r.detach(some, func(ctx context.Context) { r.fetch(ctx, some) })
+	}
+}

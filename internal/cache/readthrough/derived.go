@@ -1,0 +1,104 @@
+package readthrough
+
+import (
+	"context"
+
+	"github.com/go-nearcache/nearcache/internal/cache/deps"
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// The functions in this file record which items the Compute of a derived value reads. A derived value may be cached for
+// as long as L1 may cache all these inputs.
+
+// addInput records a key as an input of a derived value, and returns its Redis key.
+func (p *Pipeline) addInput(set *deps.Set, key string, notBefore localcache.Instant) (full string) {
+	full = p.Keys.Full(key)
+	set.Add(p.Node.Servers, full)
+	// Check for a bypass or a closed cache after Add. The code that sets such a flag afterwards invalidates the derived
+	// values of all recorded inputs. In the other order, that could happen between the check and Add, and this derived
+	// value would stay cached.
+	if notBefore == localcache.Never || p.Flags()&skipsL1 != 0 {
+		set.Refuse(full, deps.Bypassed)
+	}
+	return full
+}
+
+// recordHit records a hit as an input of a derived value. An invalidation between the hit and this call would not reach
+// the derived value. So recordHit adds the key, and then checks that L1 still holds the same record.
+func (p *Pipeline) recordHit(ctx context.Context, l Lookup, q Query) {
+	set := inflight.InputsOf(ctx)
+	full := p.addInput(set, l.Key, q.NotBefore)
+	switch held, info, _ := p.View.PeekValue(l.Hash); {
+	case held != l.Found:
+		set.Changed(full)
+	case held.L1Only && held.Missing:
+		set.Confirm(full, info.Epoch, info.Deadline)
+		set.NoteUnpushed(held.at)
+	case held.L1Only:
+		set.Refuse(full, notStored)
+	default:
+		set.Confirm(full, info.Epoch, p.inputDeadline(held, info.Deadline))
+	}
+}
+
+// inputDeadline returns when a derived value expires because of one input: at the input's deadline, or when its refresh
+// is due. Only a read of the input starts that refresh, and hits of the derived value read no input. While the refresh
+// is overdue, the derived value is computed once per MaxStaleness.
+func (p *Pipeline) inputDeadline(record *Record, deadline localcache.Instant) localcache.Instant {
+	if record.at == 0 {
+		return deadline
+	}
+	return min(deadline, max(record.at, localcache.Now().Add(p.staleness)))
+}
+
+const notStored = "was not stored, so nothing would invalidate it: see Explain of its cache, and Config.NegativeTTL for an absent item"
+
+// recordMisses records the unanswered keys as inputs of a derived value. It runs before their fetch, so that no
+// invalidation is missed. Call done once the keys are answered.
+func (p *Pipeline) recordMisses(set *deps.Set, notBefore localcache.Instant, batch []keyRead) (done func()) {
+	open := make([]string, len(batch)) // the Redis keys
+	for i := range batch {
+		if k := &batch[i]; !k.answered {
+			open[i] = p.addInput(set, k.Key, notBefore)
+		}
+	}
+	return func() {
+		for i, full := range open {
+			if full != "" {
+				p.recordMiss(set, full, &batch[i])
+			}
+		}
+	}
+}
+
+func (p *Pipeline) recordMiss(set *deps.Set, full string, k *keyRead) {
+	if !k.answered || k.early || k.answer.Stale || errs.Failure(k.answer.Err) != nil || !k.flight.Ended() {
+		set.Refuse(full, deps.Failed)
+		return
+	}
+	f := k.flight
+	switch reply, deadline := f.published.reply, localcache.Instant(f.inputDeadline.Load()); {
+	case f.published.stored:
+		if set.Changed(full); f.published.absent && p.Expiry.NegativeTTL == 0 {
+			set.Refuse(full, notStored)
+		}
+	case deadline != 0:
+		set.Confirm(full, f.from.Shard.Epoch(), deadline)
+	case f.published.err == nil || f.published.absent:
+		set.Refuse(full, notStored)
+	case reply != nil && reply.State == l2.Missing && k.flight.Token.Of(reply.Shard) && f.maxTTL > 0 && p.owner(k.Key).Pushes():
+		// The key is missing, and Redis will push its creation. So the derived value may be cached even without
+		// Config.NegativeTTL. That does not hold on a bus, where a node does not announce the values that it loads.
+		set.Confirm(full, reply.Shard.Epoch(), reply.Fetched.Add(p.Expiry.Local(expiry.Entry{})))
+		if reply.Unregistered {
+			set.ExpireAt(reply.Fetched.Add(p.staleness))
+			set.NoteUnpushed(reply.Fetched)
+		}
+	default:
+		set.Refuse(full, notStored)
+	}
+}

@@ -1,0 +1,64 @@
+package readthrough
+
+import (
+	"context"
+	"slices"
+
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// With per-key tracking, a read registers its key in Redis's tracking table, even if the key is missing. Only a write
+// of the key ends that registration, so reads of missing keys could fill the table.
+//
+// A fetch therefore registers missing keys only if it expects to write them: with a lease, or because its reader
+// creates them. If a flight then sets no lease, it ends the registration itself. Other fetches register only existing
+// keys. No push reports the creation of an unregistered key, so L1 caches its not-found result only within the
+// staleness bound.
+
+// withRegistration returns the context for a fetch. With per-key tracking, that context says whether Redis should track all
+// the keys, or only those that exist. needsPush means that the flights may wait for a lease, and so need the
+// invalidation at its end.
+func (e *executor) withRegistration(ctx context.Context, flights []*flight, needsPush bool) context.Context {
+	switch {
+	case !e.Node.Servers.Capabilities().RegistersKeys, e.Flags()&Untracked != 0:
+		return ctx
+	case (e.plan.leasesMissing() || e.plan.expected) && !slices.ContainsFunc(flights, e.skipsWrite):
+		return send.Registering(ctx, send.AllKeys)
+	case e.plan.strategy.fillsL1 || needsPush:
+		return send.Registering(ctx, send.ExistingKeys)
+	}
+	return ctx
+}
+
+// skipsWrite reports whether the flight will set no lease even if its key is missing. That is so during
+// FailSafe.RetryAfter, and while the server refuses writes.
+func (e *executor) skipsWrite(f *flight) bool {
+	return e.backsOff(f) || f.from.Send.Refusals.Refuses(send.Writes)
+}
+
+// noteRegistration records whether the flight's latest fetch may have left a missing key in Redis's tracking table.
+func (f *flight) noteRegistration(ctx context.Context) {
+	switch {
+	case !f.from.Capabilities().RegistersKeys:
+	case f.reply.MayLeaveRegistration(ctx):
+		f.registeredAbsent.Store(true)
+	case f.reply.State == l2.Held, f.reply.State == l2.Negative, f.reply.State == l2.Leased:
+		f.registeredAbsent.Store(false)
+	}
+}
+
+// Outdated reports whether the record is a not-found result for a key that Redis does not track, and was fetched before
+// notBefore. Redis sends no invalidation when such a key is created, so the watermark says nothing about the record.
+// notBefore is the later of the read's staleness limit and the server's last fence.
+func (r *Record) Outdated(notBefore localcache.Instant) bool {
+	return r.Missing && r.L1Only && r.at < notBefore
+}
+
+// endRegistration removes a missing key from Redis's tracking table, if the flight has registered it and set no lease.
+func (p *Pipeline) endRegistration(f *flight) {
+	if f.registeredAbsent.Swap(false) {
+		p.Node.Remote.Registrations.End(p.Keys.Full(f.key))
+	}
+}
