@@ -7,8 +7,36 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/localcache"
 )
+
+// A large batch is fetched in chunks of one round trip each. The flights of a chunk begin just before it is sent, so no
+// other reader waits for a key that has not been requested yet.
+
+// startChunks is start for a batch.
+func (r *read) startChunks(batch []keyRead) {
+	for rest := batch; ; {
+		var chunk []*flight
+		chunk, rest = r.nextChunk(rest, 0)
+		if len(chunk) == 0 {
+			return
+		}
+		if len(rest) == 0 {
+			r.startFetch(chunk)
+			return
+		}
+		late := r.fetchChunk(chunk)
+		if send.Expired(r.ctx) {
+			failUnanswered(rest, contextError(r.ctx))
+			return
+		}
+		if late && r.lacksTimeFor(rest, len(chunk)) {
+			r.sendRest(rest)
+			return
+		}
+	}
+}
 
 // nextChunk gives flights to the first keys, until the read leads limit flights. A limit of 0 means as many as fit into
 // one round trip. nextChunk returns those flights, and the keys that it has not reached.
@@ -40,6 +68,35 @@ func (r *read) chunkSize(keys []keyRead) int {
 		return len(keys)
 	}
 	return min(len(keys), r.Node.Remote.BatchKeys(r.Keys.Prefix, keys[0].Key, &r.itemSize))
+}
+
+// fetchChunk is startFetch for a chunk that others follow. It waits for the fetch, so that a batch does not send all its
+// chunks at once. It stops waiting when the reader must act, and reports whether that is because a hedged load is due.
+func (r *read) fetchChunk(flights []*flight) (late bool) {
+	now := localcache.Now()
+	if !r.mayActDuringFetch(now) {
+		r.guarded(flights, func() { r.fetch(r.ctx, flights) })
+		return false
+	}
+	r.addReader()
+	done := make(chan struct{})
+	r.detach(flights, func(ctx context.Context) {
+		defer close(done)
+		r.fetch(ctx, flights)
+	})
+	times := &r.plan.schedule
+	acts := earlier(cmp.Or(times.check, times.fallBack), times.half)
+	hedges := acts == times.half
+	if hedges {
+		acts = max(acts, now.Add(r.hedgeDelay()))
+	}
+	select {
+	case <-done:
+	case <-r.ctx.Done():
+	case <-at(acts):
+		return hedges
+	}
+	return false
 }
 
 func failUnanswered(keys []keyRead, err error) {
