@@ -413,7 +413,7 @@ func checkRefresh(h *history, r *read) string {
 	}
 	end := life.ended.at + life.longest
 	due := end - time.Duration(share*float64(end-fetched))
-	// A failed refresh keeps its election, also if the item is written meanwhile. A node that loses an election pauses for a quarter of the window.
+	// A failed refresh keeps its lock, also if the item is written meanwhile. A node that finds the lock taken pauses for a quarter of the window.
 	pause := h.leaseTTL() + (time.Duration(share*float64(life.longest))+stale)/4
 	loadsOrPauses := func(other *load) bool {
 		return other != l && other.overlaps(life.began.at, until) || (other.outcome != succeeded || other.staleInput) && other.overlaps(r.began.at-pause, until)
@@ -422,7 +422,7 @@ func checkRefresh(h *history, r *read) string {
 		return ""
 	}
 	if len(lists.Filter(h.loads, func(l *load) bool { return l.overlaps(r.began.at, until) })) >= parallelRefreshes {
-		return "" // it waits for its turn, also behind refreshes whose election another node wins
+		return "" // it waits for its turn, also behind refreshes whose lock another node gets
 	}
 	return fmt.Sprintf("the item was due at %v, and no refresh began", due)
 }
@@ -508,11 +508,11 @@ func (h *history) mayOutdateAbsence(r *read, from, to time.Duration) bool {
 	})
 }
 
-// lostElection reports whether a read may have tried to refresh its item, while another node was just ahead.
+// lostRefreshLock reports whether a read may have tried to refresh its item, while another node was just ahead.
 // Under RequestScoped the reader waits for that attempt, which can end before the winner's load begins.
 // That load never begins if the winner's time ends first.
-// A winner whose load has failed keeps its right for the TTL of a lease.
-func (h *history) lostElection(r *read) bool {
+// A winner whose load has failed keeps its lock for the TTL of a lease.
+func (h *history) lostRefreshLock(r *read) bool {
 	refreshesInline := h.config.RequestScoped && h.config.RefreshAhead > 0
 	winnerLeft := slices.ContainsFunc(h.items[r.item].reads, func(winner *read) bool {
 		rival := winner.node != r.node && winner.err == nil && winner.value == r.value
@@ -579,7 +579,7 @@ func checkHit(h *history, r *read) string {
 	if h.mayOutdateAbsence(r, fetch.began.at, r.ended.at) {
 		return ""
 	}
-	if busy || r.ended.at > from+ttl || h.lostElection(r) || h.leftRefresh(r) {
+	if busy || r.ended.at > from+ttl || h.lostRefreshLock(r) || h.leftRefresh(r) {
 		return ""
 	}
 	return fmt.Sprintf("it asked Redis, although %v had fetched the item", fetch.call)

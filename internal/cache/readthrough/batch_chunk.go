@@ -62,7 +62,7 @@ func (r *read) nextChunk(keys []keyRead, limit int) (led []*flight, rest []keyRe
 	return led, nil
 }
 
-// chunkSize returns how many of the keys one part takes. A read that shares no flights needs only one part.
+// chunkSize returns how many of the keys one chunk takes. A read that shares no flights needs only one chunk.
 func (r *read) chunkSize(keys []keyRead) int {
 	if len(keys) == 1 || !r.plan.strategy.shared() {
 		return len(keys)
@@ -70,8 +70,9 @@ func (r *read) chunkSize(keys []keyRead) int {
 	return min(len(keys), r.Node.Remote.BatchKeys(r.Keys.Prefix, keys[0].Key, &r.itemSize))
 }
 
-// fetchChunk is startFetch for a chunk that others follow. It waits for the fetch, so that a batch does not send all its
-// chunks at once. It stops waiting when the reader must act, and reports whether that is because a hedged load is due.
+// fetchChunk is startFetch for a chunk that others follow. It waits for the fetch, so that a batch does not send all
+// its chunks at once. It stops waiting when the reader must act, and reports whether that is because a hedged load is
+// due.
 func (r *read) fetchChunk(flights []*flight) (late bool) {
 	now := localcache.Now()
 	if !r.mayActDuringFetch(now) {
@@ -107,11 +108,11 @@ func failUnanswered(keys []keyRead, err error) {
 	}
 }
 
-// patience is how long a reader with a late part still waits for Redis: half its remaining time. The other half is for
+// patience is how long a reader with a late chunk still waits for Redis: half its remaining time. The other half is for
 // a hedged load.
 func (r *read) patience() time.Duration { return r.plan.schedule.deadline.Sub(localcache.Now()) / 2 }
 
-// lacksTimeFor reports whether the remaining parts would exceed the reader's patience, if each of them is late too.
+// lacksTimeFor reports whether the remaining chunks would exceed the reader's patience, if each of them is late too.
 func (r *read) lacksTimeFor(rest []keyRead, keysPerChunk int) bool {
 	keys := 0
 	for i := range rest {
@@ -123,8 +124,8 @@ func (r *read) lacksTimeFor(rest []keyRead, keysPerChunk int) bool {
 	return time.Duration(chunks)*r.hedgeDelay() > r.patience()
 }
 
-// sendRest sends all remaining keys at once, because a reader cannot hedge until it has sent its last part. These
-// keys have already waited for a late part, so they count as late within the reader's patience.
+// sendRest sends all remaining keys at once, because a reader cannot hedge until it has sent its last chunk. These
+// keys have already waited for a late chunk, so they count as late within the reader's patience.
 func (r *read) sendRest(rest []keyRead) {
 	flights, _ := r.nextChunk(rest, len(rest))
 	if len(flights) == 0 {
@@ -134,7 +135,7 @@ func (r *read) sendRest(rest []keyRead) {
 	for _, f := range flights {
 		f.status.backdate(waited)
 	}
-	// One fetch would send its round trips one after the other, and so take longer than late parts, which overlap.
+	// One fetch would send its round trips one after the other, and so take longer than late chunks, which overlap.
 	keysPerFetch := max(r.chunkSize(rest), 1+(len(flights)-1)/background.MaxParallel)
 	for some := range slices.Chunk(flights, keysPerFetch) {
 		r.detach(some, func(ctx context.Context) { r.fetch(ctx, some) })

@@ -9,7 +9,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Regrouping keeps the keys of a GetMany in one loader call. Without it, a batch falls apart:
+// Lingering keeps the keys of a GetMany in one loader call. Without it, a batch falls apart:
 //
 //  1. Many keys of the batch are being loaded by other readers, so their flights wait.
 //  2. Those loads store nothing, for example because the items do not exist.
@@ -18,7 +18,7 @@ import (
 // So returned keys wait for each other, and then go to the loader together, with or without a lease.
 
 // minLinger is how long a batch's keys may always wait for its other keys, so that all share one call of LoadMany. A
-// slow read may wait longer: see regroup.
+// slow read may wait longer: see linger.
 const minLinger = 25 * time.Millisecond
 
 // parked counts the flights of a read that wait for other loads.
@@ -75,8 +75,8 @@ func (e *executor) linger(ctx context.Context) {
 	}
 }
 
-// joinsBatchUnleased reports whether a key that has lost the race for its lease joins its batch's loader call anyway. It does
-// if it has waited for a load before, because another wait could cost another call of LoadMany.
+// joinsBatchUnleased reports whether a key whose lease another node has got joins its batch's loader call anyway. It
+// does if it has waited for a load before, because another wait could cost another call of LoadMany.
 func (e *executor) joinsBatchUnleased(a *attempt) bool {
 	return e.plan.loadsBatches() && a.waited
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// busOnlyStrategy is the strategy of a client that has a bus and no Redis. Each node loads for itself, and L1 caches the result.
+// busOnlyStrategy is the strategy of a client that is configured with a bus and no Redis (Node.NoRedis). Each node
+// loads for itself, and L1 caches the result.
 var busOnlyStrategy = strategy{
 	rules:       rules{loading: forAllReaders, fillsL1: true},
 	acquire:     (*executor).checkBus,

@@ -8,9 +8,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
 
-// An executor takes the flights of one read through the stages from fetch to store. Its goroutines may outlive the call,
-// after which a web framework may reuse the caller's context for another request. So they cannot reach that context,
-// and get its values from borrow.
+// An executor runs the flights of one read from the fetch to the store. It owns their queue and its workers. Its
+// goroutines may outlive the call, after which a web framework may reuse the caller's context for another request. So
+// they cannot reach that context, and get its values from borrow.
 type executor struct {
 	*Pipeline
 	plan     plan
@@ -46,9 +46,9 @@ func (e *executor) spawn(do func(context.Context)) (started bool) {
 	return true
 }
 
-// detach runs a stage for some flights on a new goroutine. If the cache is closed, the flights fail with ErrClosed.
-func (e *executor) detach(flights []*flight, stage func(context.Context)) {
-	if !e.spawn(func(ctx context.Context) { e.guarded(flights, func() { stage(ctx) }) }) {
+// detach runs a step for some flights on a new goroutine. If the cache is closed, the flights fail with ErrClosed.
+func (e *executor) detach(flights []*flight, do func(context.Context)) {
+	if !e.spawn(func(ctx context.Context) { e.guarded(flights, func() { do(ctx) }) }) {
 		e.fail(flights, errs.ErrClosed)
 	}
 }

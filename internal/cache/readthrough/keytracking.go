@@ -17,8 +17,8 @@ import (
 // keys. No push reports the creation of an unregistered key, so L1 caches its not-found result only within the
 // staleness bound.
 
-// withRegistration returns the context for a fetch. With per-key tracking, that context says whether Redis should track all
-// the keys, or only those that exist. needsPush means that the flights may wait for a lease, and so need the
+// withRegistration returns the context for a fetch. With per-key tracking, that context says whether Redis should track
+// all the keys, or only those that exist. needsPush means that the flights may wait for a lease, and so need the
 // invalidation at its end.
 func (e *executor) withRegistration(ctx context.Context, flights []*flight, needsPush bool) context.Context {
 	switch {

@@ -17,7 +17,7 @@ const (
 	loadWithoutLease             // load for the flight's readers, and store nothing in Redis
 )
 
-// stepInput are the inputs from which nextStep decides a flight's step.
+// stepInput is what nextStep decides from.
 type stepInput struct {
 	// These fields come from the read's plan.
 	loading loadPolicy
@@ -34,56 +34,56 @@ type stepInput struct {
 }
 
 // nextStep decides what a flight does after a fetch.
-func nextStep(f stepInput) step {
-	loadsMissing := f.loads && f.loading != forRefresh // a refresh leaves a missing key to readers
-	switch f.reply {
+func nextStep(in stepInput) step {
+	loadsMissing := in.loads && in.loading != forRefresh // a refresh leaves a missing key to readers
+	switch in.reply {
 	case l2.Held:
-		if f.usable {
+		if in.usable {
 			return finish
 		}
-		return loadIf(f.loads, f)
+		return loadIf(in.loads, in)
 	case l2.Missing, l2.NoRedis:
-		return loadIf(loadsMissing, f)
+		return loadIf(loadsMissing, in)
 	case l2.Leased:
-		return atLease(f, loadsMissing)
+		return atLease(in, loadsMissing)
 	case l2.Unavailable:
 		switch {
-		case f.cutOff && f.loading == forAllReaders && !f.closed:
+		case in.cutOff && in.loading == forAllReaders && !in.closed:
 			return fetchAgain
-		case !f.cutOff && loadsMissing && f.loading != forWriter:
+		case !in.cutOff && loadsMissing && in.loading != forWriter:
 			return loadWithoutLease
 		}
 	}
 	return finish
 }
 
-func loadIf(loads bool, f stepInput) step {
+func loadIf(loads bool, in stepInput) step {
 	switch {
 	case !loads:
 		return finish
-	case f.loading == forCaller || f.reply == l2.NoRedis:
+	case in.loading == forCaller || in.reply == l2.NoRedis:
 		return loadWithoutLease
 	}
 	return takeLease
 }
 
-func atLease(f stepInput, loads bool) step {
+func atLease(in stepInput, loads bool) step {
 	switch {
-	case f.waits && (!f.loads || f.mustWait || f.mayWait):
+	case in.waits && (!in.loads || in.mustWait || in.mayWait):
 		return waitForLease
 	case !loads:
 		return finish
-	case f.loading == forWriter: // an update takes the lease over, as any write would end the lease too
+	case in.loading == forWriter: // an update takes the lease over, as any write would end the lease too
 		return takeLease
 	}
 	return loadWithoutLease
 }
 
 // errLeased is the reason for a load without a lease when another node holds the lease, and the flight has stopped
-// waitState for it.
+// waiting for it.
 var errLeased = errors.New("another node holds the lease")
 
-// stepInputOf returns the facts that follow from a flight's plan and reply. The caller sets usable, cutOff and closed.
+// stepInputOf returns the inputs that follow from a flight's plan and reply. The caller sets usable, cutOff and closed.
 func (e *executor) stepInputOf(f *flight) stepInput {
 	pl, reply := &e.plan, &f.reply
 	in := stepInput{loading: pl.strategy.loading, loads: pl.loads(), waits: pl.waits(), reply: reply.State}
@@ -125,7 +125,8 @@ type leaseInput struct {
 
 // stepAfterLease decides what an attempt does after SET NX.
 func stepAfterLease(in leaseInput) leaseStep {
-	// If Redis refuses only writes, it can still answer the fetch that the flight has skipped. The wait makes that fetch.
+	// If Redis refuses only writes, it can still answer the fetch that the flight has skipped. The wait makes that
+	// fetch.
 	mayHoldValue := in.lost || in.skipped == knownMiss && in.refused
 	switch {
 	case in.leased:

@@ -13,8 +13,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// noMarkersStrategy is the strategy of Config.NoMarkers. No load takes a lease: see outage.go. A load stores its value if the
-// key is still empty.
+// noMarkersStrategy is the strategy of Config.NoMarkers. No load takes a lease: see outage.go. A load stores its value
+// if the key is still empty.
 //
 // Deleting an empty key causes no invalidation, so a node cannot know that another node's write has outdated its load.
 // But it knows its own writes, and its readers' staleness bounds. Two rules use that.

@@ -57,9 +57,9 @@ func (e *executor) loadsInOutage(f *flight) bool {
 	return f.reply.State == l2.Unavailable || f.reply.State == l2.NoRedis
 }
 
-// mayReplaceL1Only reports whether L1 may go on serving the last load's result while an attempt loads. Default reads then
-// do not wait for the loads of stricter reads. L1 must hold no value from Redis, and no hedged load may run, which could
-// store an older result afterwards.
+// mayReplaceL1Only reports whether L1 may go on serving the last load's result while an attempt loads. Default reads
+// then do not wait for the loads of stricter reads. L1 must hold no value from Redis, and no hedged load may run, which
+// could store an older result afterwards.
 func (e *executor) mayReplaceL1Only(a *attempt) bool {
 	if !e.loadsInOutage(a.flight) || e.loads.Running(a.Key.Twin()) != nil {
 		return false

@@ -7,14 +7,15 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
-// A skippedFetch says why a flight has skipped its fetch, and takes its key for missing. That saves a load one round trip.
+// A skippedFetch says why a flight has skipped its fetch, and takes its key for missing. That saves a load one round
+// trip.
 type skippedFetch uint8
 
 const (
 	notSkipped skippedFetch = iota
 
 	// predictedMiss means that the key was probably just deleted: see inflight.MissPredictor. The round trip that takes
-	// the lease reads the key too, in case the guess is wrong.
+	// the lease reads the key too, in case the prediction is wrong.
 	predictedMiss
 
 	// knownMiss means that Redis lacked the key a moment ago. A flight that gets no lease fetches its key after all.
@@ -23,14 +24,14 @@ const (
 
 // skipFetch reports whether the flights skip their fetch, and go straight to their leases.
 func (e *executor) skipFetch(flights []*flight) bool {
-	var g skippedFetch
+	var why skippedFetch
 	switch {
 	case !e.plan.leasesMissing():
 		return false
 	case !e.plan.batch && e.mayPredictMiss(flights[0]) && e.Node.MissPredictor.Take(flights[0].Key):
-		g = predictedMiss
+		why = predictedMiss
 	case e.plan.knownMiss && !slices.ContainsFunc(flights, e.needsFetch):
-		g = knownMiss
+		why = knownMiss
 	default:
 		return false
 	}
@@ -40,19 +41,19 @@ func (e *executor) skipFetch(flights []*flight) bool {
 		}
 	}
 	for _, f := range flights {
-		f.reply, f.step, f.skipped = l2.Reply{State: l2.Missing}, takeLease, g
-		if g == knownMiss { // a predicted miss counts once its lease has confirmed it
+		f.reply, f.step, f.skipped = l2.Reply{State: l2.Missing}, takeLease, why
+		if why == knownMiss { // a predicted miss counts once its lease has confirmed it
 			e.count(&e.Counts.RemoteMisses)
 		}
 	}
 	return true
 }
 
-// mayPredictMiss reports whether a wrong guess would do no harm. The value in Redis must then still answer the read at
-// once, so nothing may be known that would delay or refuse the lease.
+// mayPredictMiss reports whether a wrong prediction would do no harm. The value in Redis must then still answer the
+// read at once, so nothing may be known that would delay or refuse the lease.
 func (e *executor) mayPredictMiss(f *flight) bool {
 	if f.from.Capabilities().RegistersKeys {
-		return false // per-key tracking would not track the key, and the guess needs every invalidation
+		return false // per-key tracking would not track the key, and the prediction needs every invalidation
 	}
 	mayQueue := e.Limiter.Max > 0
 	needsRoleCheck := !f.Confirmed
@@ -63,8 +64,8 @@ func (e *executor) mayPredictMiss(f *flight) bool {
 	return !e.backsOff(f) && e.loads.Running(f.Key) == nil
 }
 
-// needsFetch reports whether a flight must fetch its key, whatever it guesses. It must if L1 holds an older entry, or
-// if no lease may follow that would confirm the miss.
+// needsFetch reports whether a flight must fetch its key, even if it expects a miss. It must if L1 holds an older
+// entry, or if no lease may follow that would confirm the miss.
 func (e *executor) needsFetch(f *flight) bool {
 	return f.replaces || !e.Node.Remote.Healthy(f.from)
 }

@@ -72,7 +72,7 @@ func TestPagesMeetTheirDeadlinesOnASlowRedis(t *testing.T) {
 	}
 }
 
-// One late part says little about the next ones. Redis must still answer the batch, however slow the database is.
+// One late chunk says little about the next ones. Redis must still answer the batch, however slow the database is.
 func TestBatchOutlastsOnePauseOfRedis(t *testing.T) {
 	const ms, rows = time.Millisecond, 600
 	for name, test := range map[string]struct {

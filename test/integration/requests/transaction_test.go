@@ -161,7 +161,7 @@ func TestUpdatesInTransactions(t *testing.T) {
 	})
 }
 
-// Each reader makes its own query while the key is being loaded. Those queries must not keep the key out of L1 for good.
+// Each reader makes an unshared load while the key is being loaded. Those loads must not keep the key out of L1 for good.
 func TestReadersInTransactionsFillAHotKeyWithoutRedis(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		db, f := new(database), framework(inTransaction)
@@ -187,7 +187,7 @@ func TestReadersInTransactionsFillAHotKeyWithoutRedis(t *testing.T) {
 	})
 }
 
-// A reader in a transaction makes its own query in place of a wait, whether or not the node knows its loader yet.
+// A reader in a transaction makes an unshared load in place of a wait, whether or not the node knows its loader yet.
 func TestOwnQueryInATransactionIsAnOwnLoad(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		server := StartMemory(t)

@@ -138,7 +138,7 @@ func TestUpdateChangesBytesInPlace(t *testing.T) {
 	})
 }
 
-// Readers on many nodes keep loading an item that Redis does not store. Update must not wait until it wins the race for the lease.
+// Readers on many nodes keep loading an item that Redis does not store. Update must not wait until it gets the lease.
 func TestUpdateOvertakesLoadsThatStoreNothing(t *testing.T) {
 	const nodes, loadTime = 12, 200 * time.Millisecond
 	for name, lag := range map[string]time.Duration{"absent": 0, "within SourceLag": time.Minute} {
