@@ -3,10 +3,7 @@ package readthrough
 import (
 	"cmp"
 	"context"
-	"slices"
-	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -105,39 +102,5 @@ func failUnanswered(keys []keyRead, err error) {
 		if s := &keys[i]; !s.answered {
 			s.setAnswer(Result{Err: err})
 		}
-	}
-}
-
-// patience is how long a reader with a late chunk still waits for Redis: half its remaining time. The other half is for
-// a hedged load.
-func (r *read) patience() time.Duration { return r.plan.schedule.deadline.Sub(localcache.Now()) / 2 }
-
-// lacksTimeFor reports whether the remaining chunks would exceed the reader's patience, if each of them is late too.
-func (r *read) lacksTimeFor(rest []keyRead, keysPerChunk int) bool {
-	keys := 0
-	for i := range rest {
-		if !rest[i].answered {
-			keys++
-		}
-	}
-	chunks := (keys + keysPerChunk - 1) / keysPerChunk
-	return time.Duration(chunks)*r.hedgeDelay() > r.patience()
-}
-
-// sendRest sends all remaining keys at once, because a reader cannot hedge until it has sent its last chunk. These
-// keys have already waited for a late chunk, so they count as late within the reader's patience.
-func (r *read) sendRest(rest []keyRead) {
-	flights, _ := r.nextChunk(rest, len(rest))
-	if len(flights) == 0 {
-		return
-	}
-	waited := max(r.hedgeDelay()-r.patience(), 0)
-	for _, f := range flights {
-		f.status.backdate(waited)
-	}
-	// One fetch would send its round trips one after the other, and so take longer than late chunks, which overlap.
-	keysPerFetch := max(r.chunkSize(rest), 1+(len(flights)-1)/background.MaxParallel)
-	for some := range slices.Chunk(flights, keysPerFetch) {
-		r.detach(some, func(ctx context.Context) { r.fetch(ctx, some) })
 	}
 }

@@ -1,0 +1,213 @@
+package readthrough
+
+import (
+	"context"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// refreshStrategy reloads a value that is due, while that value stays readable. A lock in a separate key decides which
+// node loads. The result replaces the old value only if nobody has written the key since.
+var refreshStrategy = strategy{
+	rules:       rules{loading: forRefresh},
+	acquire:     (*executor).lockRefreshes,
+	usefulUntil: (*executor).usefulWhileCached,
+	store:       (*executor).storeRefreshes,
+	release:     (*executor).unlockRefreshes,
+}
+
+// lockRefreshes returns the attempts that have got their refresh locks, and whose values are still due.
+func (e *executor) lockRefreshes(ctx context.Context, attempts []*attempt) []*attempt {
+	wanted := e.beforeLeases(ctx, attempts, e.checkWritable)
+	leases := lists.Map(wanted, func(a *attempt) l2.Lease {
+		key := refreshLockPrefix + a.key
+		e.Node.MissPredictor.ExcludeFromStats(e.View.Key(key), inflight.RefreshLockInvalidations)
+		return l2.Lease{Key: e.Keys.Full(key), Marker: l2.NewLease("")}
+	})
+	unregistered := e.sendLeases(ctx, wanted, leases) != nil
+	for i, a := range wanted {
+		if leases[i].Acquired {
+			a.refreshLock = &refreshLock{marker: leases[i], unregistered: unregistered}
+		}
+	}
+	return e.confirmDue(ctx, e.afterLeases(ctx, attempts))
+}
+
+func (e *executor) storeRefreshes(ctx context.Context, attempts []*attempt) {
+	e.registerLonger(ctx, attempts)
+	lasting := e.borrow() // never ends: cancelling the write could leave a lease that other nodes wait for
+	background.ForEach(len(attempts), func(i int) { e.storeRefreshed(lasting, attempts[i]) })
+	e.unlockRefreshes(ctx, attempts)
+}
+
+func (e *executor) unlockRefreshes(ctx context.Context, attempts []*attempt) {
+	locked := lists.Filter(attempts, (*attempt).leased)
+	if len(locked) == 0 {
+		return
+	}
+	ctx = context.WithoutCancel(ctx)
+	background.ForEach(len(locked), func(i int) {
+		locked[i].refreshLock.end(ctx, e.Node.Remote)
+		locked[i].refreshLock = nil
+	})
+}
+
+// refreshLockPrefix follows the cache's prefix in the Redis key that decides which node refreshes an item. That marker
+// cannot be in the item's own key, because the old value must stay readable during the refresh.
+const refreshLockPrefix = l2.ReservedPrefix + "refresh\x00"
+
+// leaseMargin is how long before its expiry a value is replaced with a lease, if its refresh is still running.
+const leaseMargin = 50 * time.Millisecond
+
+// A refreshLock is this node's right to refresh one item.
+//
+// A slow refresh would otherwise be loaded twice:
+//
+//  1. The refresh calls the loader, while the old value stays in Redis.
+//  2. The old value expires.
+//  3. A reader finds the key empty, and starts another load.
+//
+// So a timer replaces the value with a lease just before its expiry. Readers on all nodes wait for that lease, and any
+// write ends it.
+type refreshLock struct {
+	marker l2.Lease // the lock in Redis
+	keep   bool     // the load failed, so the lock stays until its TTL ends, and no node retries before
+
+	unregistered bool // writers could not find the tagged item, so it must not be stored
+
+	key      string
+	old      l2.Reply
+	seen     localcache.Instant // the instant from which old.TTL counts
+	leasesAt localcache.Instant // when the timer replaces the old value with a lease
+	stop     func()             // stops the timer, and waits if it is running; nil before hold
+	lease    string             // empty unless the timer has replaced the value
+
+	written <-chan struct{} // closed by the key's first invalidation during the load
+	unwatch func()
+}
+
+// confirmDue fetches the keys again after this node has won the right to refresh them. Without that, an item could be
+// refreshed twice:
+//
+//  1. This node finds the value due.
+//  2. Another node finishes its refresh, and deletes the lock key.
+//  3. This node gets the lock, and reloads a value that is new.
+//
+// confirmDue returns the attempts whose value is still due, and was not written within Config.SourceLag.
+func (e *executor) confirmDue(ctx context.Context, locked []*attempt) (due []*attempt) {
+	if len(locked) == 0 {
+		return nil
+	}
+	e.sendFetch(ctx, flightsOf(locked), len(locked) == 1)
+	lagging := make([]bool, len(locked))
+	// Look for SourceLag's tombstones, which mark a recent write, after the fetch. A writer sets the tombstone before
+	// the value, so the tombstone of any fetched value is then visible.
+	if e.SourceLag > 0 {
+		keys, _ := e.addresses(flightsOf(locked))
+		lagging = e.Node.Remote.Tombstones.WithinLag(ctx, keys, e.LeaseTTL())
+	}
+	for i, a := range locked {
+		// Skip a value that is about to expire. If it expired before a lease replaced it, the result could not be
+		// stored. The script that sets the lease may take two round trips, and Redis rounds the TTL to a millisecond.
+		late := a.reply.TTL/4 < 2*localcache.Now().Sub(a.reply.Fetched)+time.Millisecond
+		e.interpret(ctx, a.flight)
+		if a.step == finish || late || lagging[i] || a.refreshLock.unregistered {
+			e.unlockRefreshes(ctx, []*attempt{a})
+			e.loads.Release(a.claim)
+			e.end(a.flight, outcome{})
+			continue
+		}
+		e.Counts.Refreshes.Add(1)
+		a.refreshLock.written, a.refreshLock.unwatch = e.refreshing.Add(a.Key)
+		a.refreshLock.hold(ctx, e.Node, e.Keys.Full(a.key), a.reply, e.newLease(ctx, len(locked)), e.LeaseTTL())
+		due = append(due, a)
+	}
+	return due
+}
+
+// hold starts the timer that replaces the old value with a lease, just before that value expires.
+func (l *refreshLock) hold(ctx context.Context, n *node.Node, key string, old l2.Reply, lease string, leaseTTL time.Duration) {
+	l.key, l.old, l.seen = key, old, localcache.Now()
+	l.leasesAt = old.Fetched.Add(old.TTL - min(leaseMargin, old.TTL/4))
+	l.stop = background.AfterFunc(l.leasesAt.Sub(l.seen), func() {
+		n.Survive(func() {
+			if l.replaceOld(context.WithoutCancel(ctx), n.Remote, []byte(lease), leaseTTL) {
+				l.lease = lease
+			}
+		})
+	})
+}
+
+// replaceOld replaces the value that was found due, unless the key was written since. Equal bytes do not prove that:
+//
+//  1. The refresh finds v1, and calls the loader.
+//  2. A writer stores v2, and the loader reads v2 from the database.
+//  3. A writer stores v1 again. The refresh must not store v2.
+//
+// The writers' invalidations reveal that. If those are late or lost, a longer TTL still reveals it.
+func (l *refreshLock) replaceOld(ctx context.Context, remote *l2.Store, data []byte, ttl time.Duration) bool {
+	select {
+	case <-l.written:
+		return false
+	default:
+	}
+	left := l.old.TTL - localcache.Now().Sub(l.seen)
+	replaced, _ := remote.Leases.ReplaceDue(ctx, l.key, rueidis.BinaryString(l.old.Data), data, ttl, left)
+	return replaced
+}
+
+// replace stores the result of the refresh, or deletes the key if ttl is 0. It does nothing if somebody has written the
+// key since it was found due.
+func (l *refreshLock) replace(ctx context.Context, remote *l2.Store, data []byte, ttl time.Duration) bool {
+	if l.stop(); l.lease == "" {
+		return l.replaceOld(ctx, remote, data, ttl)
+	}
+	replaced, err := remote.Leases.Replace(ctx, l.key, l.lease, data, ttl)
+	if err == nil {
+		l.lease = ""
+	}
+	return replaced
+}
+
+// end stops the timer, and removes the lease if it still stands. It deletes the lock key too, unless the load has
+// failed.
+func (l *refreshLock) end(ctx context.Context, remote *l2.Store) {
+	if l.stop != nil {
+		l.stop()
+		l.unwatch()
+	}
+	if l.lease != "" {
+		_, _ = remote.Leases.Replace(ctx, l.key, l.lease, nil, 0)
+	}
+	if !l.keep {
+		_, _ = remote.Leases.Replace(ctx, l.marker.Key, l.marker.Marker, nil, 0)
+	}
+}
+
+// storeRefreshed replaces the old value with the result of a refresh. Values of other Config.Versions in the key are
+// dropped, because they are just as old. A failed load leaves the old value in place.
+func (e *executor) storeRefreshed(ctx context.Context, a *attempt) {
+	if a.outcome.err != nil && !a.outcome.absent {
+		a.refreshLock.keep = errs.Failure(a.outcome.err) != nil
+		return
+	}
+	data, ttl := e.remoteForm(a, &l2.Reply{State: l2.Missing})
+	e.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.RefreshInvalidations)
+	a.outcome.stored = a.refreshLock.replace(ctx, e.Node.Remote, data, ttl)
+	if a.outcome.stored {
+		e.Node.Invalidate(a.refreshLock.key, localcache.Local)
+		_ = e.Node.Remote.Announce(ctx, []string{a.refreshLock.key}) // a failed announcement is retried in the background
+	} else {
+		e.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.NoInvalidations)
+		e.noteUnstored(a.Key, nil)
+	}
+}

@@ -1,0 +1,42 @@
+package readthrough
+
+import (
+	"context"
+	"unsafe"
+
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A tagged read looks up keys that have two parts, such as a generation followed by the user's key. The functions in
+// this file take the parts separately, so that a hit allocates no string.
+
+// joinedOnStack is the longest key that a hit joins without an allocation.
+const joinedOnStack = 256
+
+// HashJoined returns the hash in L1 of the key head+tail.
+func (p *Pipeline) HashJoined(head []byte, tail string) localcache.Key {
+	joined := make([]byte, 0, joinedOnStack)
+	joined = append(joined, head...)
+	joined = append(joined, tail...)
+	return p.View.Key(unsafe.String(unsafe.SliceData(joined), len(joined)))
+}
+
+// Cached returns the record of the key head+tail if L1 holds a value within the read's bound. Otherwise it returns nil,
+// and the caller must read the key. Only that read counts as a miss.
+func (p *Pipeline) Cached(ctx context.Context, head, tail string, q Query) *Record {
+	var hash localcache.Key
+	if head == "" {
+		hash = p.View.Key(tail)
+	} else {
+		hash = p.HashJoined([]byte(head), tail)
+	}
+	found, result := p.View.Get(hash, q.Began, q.NotBefore)
+	if !IsHit(found, result) {
+		p.Counts.LookedBefore.Add(1)
+		return nil
+	}
+	if p.NeedsHooks(q, found) {
+		p.AfterHit(ctx, Lookup{head + tail, hash, found, result}, q, nil)
+	}
+	return found
+}
