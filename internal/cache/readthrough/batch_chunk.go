@@ -28,7 +28,7 @@ func (r *read) startChunks(batch []keyRead) {
 			failUnanswered(rest, contextError(r.ctx))
 			return
 		}
-		if late && r.lacksTimeFor(rest, len(chunk)) {
+		if late && r.lacksTimeFor(rest, len(chunk)) { // see hedge_chunk.go
 			r.sendRest(rest)
 			return
 		}

@@ -9,6 +9,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
+// A reader cannot hedge until it has sent the last chunk of its batch. So it sends the rest at once if Redis is slow.
+
 // patience is how long a reader with a late chunk still waits for Redis: half its remaining time. The other half is for
 // a hedged load.
 func (r *read) patience() time.Duration { return r.plan.schedule.deadline.Sub(localcache.Now()) / 2 }
@@ -25,7 +27,7 @@ func (r *read) lacksTimeFor(rest []keyRead, keysPerChunk int) bool {
 	return time.Duration(chunks)*r.hedgeDelay() > r.patience()
 }
 
-// sendRest sends all remaining keys at once, because a reader cannot hedge until it has sent its last chunk. These
+// sendRest sends all remaining keys at once. These
 // keys have already waited for a late chunk, so they count as late within the reader's patience.
 func (r *read) sendRest(rest []keyRead) {
 	flights, _ := r.nextChunk(rest, len(rest))
