@@ -17,6 +17,7 @@ import (
 //   - The flight may belong to a load cycle: see endIfOuterLeft.
 func (e *executor) skipLoad(ctx context.Context, f *flight) bool {
 	if !e.plan.strategy.shared() && f.Ended() {
+		e.cleanUp(f)
 		return true // its only reader has left
 	}
 	if e.plan.strategy.shared() && e.needsReader(f) && !e.readerCounts.Of(f.Key).Wanted {
