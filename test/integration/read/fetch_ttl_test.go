@@ -2,7 +2,9 @@ package read_test
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -38,6 +40,74 @@ func TestGetManyAsksNoTypeOfAbsentKeys(t *testing.T) {
 		if types := Calls(t, server, "type"); err != nil || len(items) > 0 || types > 0 {
 			t.Errorf("%v, %v after %d TYPE commands", items, err, types)
 		}
+	})
+}
+
+// withoutTracking returns a cache whose node has lost its tracking connection. Redis holds the keys for another 20 s.
+func withoutTracking(t *testing.T, keys []string, config nearcache.Config[string]) (*Proxy, *nearcache.Cache[string]) {
+	server := StartMemory(t)
+	proxy := StartProxy(t, server)
+	client := Open(t, OptionsFor(proxy))
+	config.Name, config.Prefix, config.Codec, config.TTL = "items", Prefix, nearcache.String(), time.Hour
+	cache := NewCache(t, client, config)
+	proxy.RefuseLinks(true)
+	AwaitDown(t, client)
+	for _, key := range keys {
+		server.Do(t, "SET", Prefix+key, "stored", "EX", "20")
+	}
+	return proxy, cache
+}
+
+func getAll(t *testing.T, cache *nearcache.Cache[string], keys []string) {
+	t.Helper()
+	if items, err := cache.GetMany(t.Context(), keys); err != nil || len(items) != len(keys) {
+		t.Fatalf("%d of %d items: %v", len(items), len(keys), err)
+	}
+}
+
+// While tracking is down, every read goes to Redis, and L1 caches nothing.
+func TestGetManyAsksNoTTLsThatNothingUses(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		keys := Numbered("k", 20)
+		proxy, cache := withoutTracking(t, keys, nearcache.Config[string]{})
+		getAll(t, cache, keys)
+		if n := proxy.Count("PTTL"); n > 0 {
+			t.Errorf("%d PTTL commands", n)
+		}
+		if last := cache.Explain(t.Context(), keys[0]).LastRejection; last == nil || !strings.Contains(last.Reason, "tracking") {
+			t.Errorf("Explain does not blame tracking: %+v", last)
+		}
+
+		proxy.RefuseLinks(false)
+		Eventually(t, "a batch fills L1 again", func() bool {
+			getAll(t, cache, keys)
+			return InLocal(cache, keys[0])
+		})
+	})
+}
+
+func TestGetManyRefreshesWhileTrackingIsDown(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		keys := Numbered("k", 2)
+		_, cache := withoutTracking(t, keys, nearcache.Config[string]{StaleWhileRevalidate: time.Minute, Load: Always("new")})
+		getAll(t, cache, keys)
+		time.Sleep(time.Second)
+		Want(t, cache, keys[0], "new", nearcache.NoStore)
+	})
+}
+
+// FailSafe.MaxAge counts from a value's expiry, which only its TTL tells.
+func TestGetManySavesLastGoodValuesWhileTrackingIsDown(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		keys := Numbered("k", 2)
+		proxy, cache := withoutTracking(t, keys, nearcache.Config[string]{
+			FailSafe: nearcache.FailSafe{MaxAge: time.Second},
+			Load:     func(context.Context, string) (string, error) { return "", errors.New("the database is down") },
+		})
+		getAll(t, cache, keys)
+		time.Sleep(2 * time.Second)
+		proxy.Refuse(true)
+		Want(t, cache, keys[0], "stored")
 	})
 }
 
