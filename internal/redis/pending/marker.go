@@ -3,6 +3,8 @@ package pending
 import (
 	"context"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
 // A pendingMarker is a lease or a lock that nobody holds, but that may be in Redis, for example after a timeout. It is
@@ -34,15 +36,21 @@ func (q *Queue) EnqueueMarker(key, marker string, stays time.Duration) {
 	} else if len(q.markers) < maxMarkers {
 		q.size.Add(1)
 		q.markers[marker] = &pendingMarker{key: key, stays: stays, remaining: markerAttempts}
+		lists.Put(&q.newMarkers, marker, q.markers[marker])
 		q.start()
 	}
 }
 
 // removeMarkers removes the queued leases and locks that nobody holds from Redis, and reports whether it dequeued any.
-func (q *Queue) removeMarkers(ctx context.Context) (progress bool) {
+func (q *Queue) removeMarkers(ctx context.Context, pass Pass) (progress bool) {
 	var removals []Removal
 	q.mu.Lock()
-	for marker, p := range q.markers {
+	markers := q.markers
+	if pass.partial {
+		markers = q.newMarkers
+	}
+	q.newMarkers = nil
+	for marker, p := range markers {
 		removals = append(removals, Removal{Key: p.key, Marker: marker, Stays: p.stays})
 	}
 	q.mu.Unlock()

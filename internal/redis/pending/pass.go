@@ -7,7 +7,23 @@ import (
 )
 
 // A Pass is one round of the retry loop. It tells Config.Deliver what to send.
-type Pass struct{ queue *Queue }
+//
+// A new key or marker starts a pass at once, because its server may be healthy. That pass is partial: it leaves out the
+// keys and markers that an earlier pass has had. Otherwise an outage would take time quadratic in their number.
+type Pass struct {
+	queue   *Queue
+	partial bool
+	newKeys map[string]*Entry // those of a partial pass
+}
+
+// beginPass returns the next pass. It is partial unless full is set, or Wake has been called.
+func (q *Queue) beginPass(full bool) Pass {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	pass := Pass{queue: q, partial: !full && !q.retryAll, newKeys: q.newKeys}
+	q.newKeys, q.retryAll = nil, false
+	return pass
+}
 
 // Keys yields the keys that a pass sends, in batches, which may be empty. It holds the lock only while it collects
 // one batch. A key that is queued meanwhile may be left to the next pass.
@@ -19,7 +35,14 @@ func (pass Pass) Keys(yield func([]Deletion) bool) {
 	var batch []Deletion
 	visited, tried := 0, make(map[string]bool)
 	q.mu.Lock()
-	for name, p := range q.keys { // the map may change while the lock is released, which range allows
+	keys := q.keys
+	if pass.partial {
+		keys = pass.newKeys
+	}
+	for name, p := range keys { // the map may change while the lock is released, which range allows
+		if q.keys[name] != p { // a new key has left the queue since the pass began
+			continue
+		}
 		ready := true
 		if q.skips(p.Denied) {
 			cache := q.config.PrefixOf(name)
