@@ -25,15 +25,15 @@ const maxDeletions = 10_000
 // sendPipeline is one attempt of DoMulti. Outside a cluster, it sends a pipeline from rueidis's multi-key helpers
 // atomically: see isSlotBatch.
 func (p *passThrough) sendPipeline(ctx context.Context, commands []rueidis.Completed) []rueidis.RedisResult {
-	b := p.B() // call before Mode, because a client that started without Redis can become a cluster client
-	if len(commands) < 2 || !isSlotBatch(commands) || p.root.Mode() == rueidis.ClientModeCluster {
+	// Ask Slotted instead of Mode. After a late start, it reports a cluster well before any command can reach one.
+	if len(commands) < 2 || !isSlotBatch(commands) || p.root.servers.Slotted() {
 		return p.Client.DoMulti(ctx, commands...)
 	}
 	sendAtomically := sendAsTransaction
 	if commands[0].Commands()[0] == "MGET" && rueidismsg.Check() == nil {
 		sendAtomically = sendAsOneMGet
 	}
-	results, failure := sendAtomically(ctx, p.Client, b, commands)
+	results, failure := sendAtomically(ctx, p.Client, p.B(), commands)
 	switch err := failure.Error(); {
 	case results != nil:
 		return results

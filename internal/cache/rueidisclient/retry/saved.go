@@ -57,8 +57,12 @@ func (s savedCommand) build(b rueidis.Builder) rueidis.Completed {
 		return s.Completed
 	}
 	command := conn.Rebuild(b, s.parts, conn.FlagsOf(s.Completed))
-	if s.Slot() >= keyslot.Count { // outside a cluster, or without a key
+	slot := s.Slot()
+	if command.Slot() == keyslot.Count { // b builds for a cluster, and the original may be from before a late start
+		slot = conn.ClusterSlot(s.parts, slot)
+	}
+	if slot >= keyslot.Count { // outside a cluster, or without a key
 		return command
 	}
-	return conn.InSlot(command, s.Slot())
+	return conn.InSlot(command, slot)
 }
