@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"fmt"
 	"net"
 	"slices"
 
@@ -92,6 +93,7 @@ func listSlots(ctx context.Context, redis rueidis.Client, secure bool) (any, err
 		if answer, err = redis.Do(ctx, redis.B().ClusterShards().Build()).ToAny(); err == nil {
 			return shardsAsSlots(answer, secure), nil
 		}
+		refusal = fmt.Errorf("%.0w%w", conn.ErrSlotsHidden, refusal)
 	}
 	if err != nil && !reply.IsRefusal(err) {
 		return nil, err // the server may still be a cluster node
