@@ -165,7 +165,7 @@ func (a *actor) call(ctx context.Context, kind callKind, deadline time.Duration,
 }
 
 func (a *actor) deadline() time.Duration {
-	if a.client.typed() && !a.drill.untimed {
+	if a.client.typed() && !a.drill.untimed && !a.readsDensely() {
 		return typedDeadline
 	}
 	return patientDeadline
@@ -221,6 +221,9 @@ func (a *actor) resume(ctx context.Context) {
 		return
 	}
 	repeat(readPace, r.step)
+	if a.readsDensely() {
+		repeat(densePace, a.denseRead(s))
+	}
 	repeat(writePace, func(ctx context.Context, turn int) {
 		if !a.unrouted.Load() {
 			_ = a.write(ctx, s, turn%8)

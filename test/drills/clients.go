@@ -28,6 +28,8 @@ type drillClient struct {
 	announced bool // it has RequireBus, so the outsider announces each write on the bus
 	byKey     bool // it has RequireKeyTracking
 	early     bool // it starts without Redis, and its cache has a loader
+	late      bool // it starts while it cannot reach Redis
+	noLoader  bool // it is a plain cache without a loader, so a read that fails in Redis fails the caller
 	hitsOnly  bool // it also has that phase
 	feature   oracle.Feature
 	open      func(context.Context, *actor) (*subject, error) // after an error the subject is nil, or has close
@@ -63,11 +65,12 @@ const (
 const itemLife = time.Hour
 
 var drillClients = []*drillClient{
-	{name: "cache", plain: plainRueidis, open: openCache, hitsOnly: true},
+	{name: "cache", plain: plainRueidis, open: openCache, noLoader: true, hitsOnly: true},
+	{name: "late", plain: plainRueidis, open: openLate, noLoader: true, late: true},
 	{name: "loader", plain: plainRueidis, open: openCache, sourced: true},
 	{name: "probed", plain: plainRueidis, open: openCache, probed: true},
 	{name: "RequireBus", plain: plainRueidis, open: openCache, announced: true},
-	{name: keyTracking, plain: plainRueidis, open: openCache, byKey: true},
+	{name: keyTracking, plain: plainRueidis, open: openCache, noLoader: true, byKey: true},
 	{name: "mirror", plain: plainRueidis, open: openMirrored, feature: oracle.MirrorGet},
 	{name: "early-mirror", plain: plainRueidis, open: openMirrored, feature: oracle.MirrorGet, early: true},
 	{name: "derived", plain: plainRueidis, open: openDerived, feature: oracle.Derived},
@@ -138,7 +141,11 @@ func openClient(ctx context.Context, options nearcache.Options, requireBus bool)
 
 func (a *actor) typedOptions(through *tap, prefixes ...string) nearcache.Options {
 	options := nearcache.Options{Redis: through.rueidisOption(), Prefixes: prefixes, MaxBytes: 16 << 20}
-	if options.StartWithoutRedis = a.client.early; a.drill.untimed {
+	options.StartWithoutRedis = a.client.early || a.client.late
+	if a.readsDensely() {
+		options.RemoteTimeout = denseTimeout
+	}
+	if a.drill.untimed {
 		options.RemoteTimeout = patientDeadline
 	}
 	if a.client.byKey {

@@ -214,9 +214,25 @@ func scaleIn(ctx context.Context, d *drill) error {
 	return d.everywhere(ctx, "CLUSTER", "FORGET", d.cluster.ID(leaving))
 }
 
+// swapRoles makes the replica behind a name the primary, and the primary its replica.
+func swapRoles(ctx context.Context, d *drill) error {
+	return d.outsider.losslessly(ctx, func(*redistest.Server) error {
+		d.strike()
+		return d.name.Failover(ctx, 0)
+	})
+}
+
+// nameHandover leaves the connections to the demoted server open. It ends well after the failover, so that the first
+// hits cannot pass for a recovery.
+func nameHandover(ctx context.Context, d *drill) error {
+	err := swapRoles(ctx, d)
+	d.hold(ctx, soon)
+	return err
+}
+
 // nameFailover swaps the roles behind a name. As a managed service does, it later cuts the connections to the demoted server.
 func nameFailover(ctx context.Context, d *drill) error {
-	if err := d.outsider.losslessly(ctx, func(*redistest.Server) error { d.strike(); return d.name.Failover(ctx, 0) }); err != nil {
+	if err := swapRoles(ctx, d); err != nil {
 		return err
 	}
 	d.hold(ctx, outage)

@@ -157,7 +157,11 @@ func (o *drillOptions) requests(topology string, seed uint64) (requests []drillR
 		}
 	}
 	if len(requests) == 0 {
-		return nil, errors.New("drills: none of these clients takes part in these events: rings and name-moves have only Attach and go-redis, lossy events only loader, RequireBus and RequireKeyTracking, pool events only Attach and NewRueidis, and overload events only loader and RequireKeyTracking")
+		return nil, errors.New("drills: none of these clients takes part in these events: " +
+			"rings, name-moves and name-handover have only Attach and go-redis, " +
+			"lossy events only loader, RequireBus and RequireKeyTracking, " +
+			"dense events only cache, late and RequireKeyTracking, pool events only Attach and NewRueidis, " +
+			"and overload events only loader and RequireKeyTracking")
 	}
 	return requests, nil
 }

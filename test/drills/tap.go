@@ -37,6 +37,7 @@ type tap struct {
 	polls       bool          // it uses the sentinels as pollingUser
 	unhindered  bool          // the site's slow network and its token service do not concern it
 
+	refuses                 atomic.Bool // dials fail, as if Redis were down
 	commands, tokenRequests atomic.Int64
 
 	mu   sync.Mutex
@@ -47,6 +48,9 @@ func (t *tap) dial(ctx context.Context, address string, dialer *net.Dialer, trus
 	server := t.site.route(address)
 	if server == nil {
 		return nil, fmt.Errorf("drills: %q is no server of this drill", address)
+	}
+	if t.refuses.Load() {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	}
 	if dialer.Timeout > 0 {
 		var cancel context.CancelFunc
