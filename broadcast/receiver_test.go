@@ -1,7 +1,9 @@
 package broadcast
 
 import (
+	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -244,6 +246,46 @@ func TestOriginThatVanishesInAnOutage(t *testing.T) {
 				}
 				time.Sleep(forever)
 				synctest.Wait()
+				expectQueued(t, s, c.want...)
+			})
+		})
+	}
+}
+
+// idleHeartbeat returns the heartbeat of a publisher whose last message has the given age.
+func idleHeartbeat(origin string, last uint64, age time.Duration) []byte {
+	sealed := heartbeatFrame(origin, 1, "topic", 0, last, time.Second)
+	frame := binary.AppendUvarint(sealed[:len(sealed)-crc32.Size], uint64(age.Microseconds()))
+	return seal(binary.AppendUvarint(frame, 0))
+}
+
+// Publisher c lost a message before a reconnect, and its gap merges past a message of b. That message is the newer one
+// only if the transport cannot deliver it late.
+func TestGapFromBeforeAReconnectIsRepeated(t *testing.T) {
+	once := []string{"reconnect 0-0", "reconnect 0-0", "seq_hole 0-0", "1"}
+	repeated := append(slices.Clone(once), "seq_hole 0-0")
+	for name, c := range map[string]struct {
+		can  Capabilities
+		want []string
+	}{
+		"every loss is reported": {Capabilities{Ordered: true, Signals: true}, once},
+		"losses may be repaired": {Capabilities{Ordered: true}, repeated},
+		"replay":                 {Capabilities{Ordered: true, Signals: true, Replay: true}, repeated},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
+				r, s := testReceiver(t, NetworkOptions{})
+				synctest.Wait()
+				r.bus.capabilities = c.can
+				for _, origin := range []string{"a", "c"} {
+					r.Frame(heartbeatFrame(origin, 1, "topic", 0, 0, time.Second))
+				}
+				r.Gap(Gap{Reason: Reconnect, Open: true})
+				time.Sleep(time.Second)
+				r.Gap(Gap{Reason: Reconnect})
+				r.Frame(idleHeartbeat("a", 1, time.Second))
+				r.Frame(dataFrame("b", 1, "topic", 1, Message{}))
+				r.Frame(idleHeartbeat("c", 1, time.Second))
 				expectQueued(t, s, c.want...)
 			})
 		})

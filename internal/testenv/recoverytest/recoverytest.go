@@ -14,14 +14,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
 const (
-	faultTime  = 2 * time.Second // how long a cut or a stall lasts
-	lagMargin  = 500 * time.Millisecond
-	maxReloads = 4
+	faultTime = 2 * time.Second // how long a cut or a stall lasts
+	lagMargin = 500 * time.Millisecond
 )
 
 // A Config describes the transport under test.
@@ -73,7 +73,7 @@ func (c Config) run(t *testing.T, event func(*fleet, Link)) {
 	o.after = f.measure()
 	o.reloads = f.reloads.Load()
 	t.Logf("recovery: before: %v; after: %v; %d reloads", o.before, o.after, o.reloads)
-	if err := o.judge(); err != nil {
+	if err := o.judge(link.Transport.Capabilities()); err != nil {
 		t.Error(err)
 	}
 }
@@ -95,8 +95,16 @@ type outcome struct {
 	reloads       int64 // on the busy topic, since the event began
 }
 
+// maxReloads returns how many reloads one event may cause.
+func maxReloads(can broadcast.Capabilities) int64 {
+	if !can.Signals && !can.Replay {
+		return 5 // the merged holes of an outage need a trailing gap
+	}
+	return 4
+}
+
 // judge returns an error unless the subscriber has recovered.
-func (o outcome) judge() error {
+func (o outcome) judge(can broadcast.Capabilities) error {
 	switch {
 	case o.before.lag > lagMargin:
 		return errors.New("the subscriber lags even without the event: use an idle machine")
@@ -104,8 +112,8 @@ func (o outcome) judge() error {
 		return errors.New("the subscriber still lags")
 	case o.after.gaps > o.before.gaps, o.after.down > 0:
 		return errors.New("the subscriber still has gaps")
-	case o.reloads > maxReloads:
-		return fmt.Errorf("the event has caused more than %d reloads", maxReloads)
+	case o.reloads > maxReloads(can):
+		return fmt.Errorf("the event has caused more than %d reloads", maxReloads(can))
 	}
 	return nil
 }
