@@ -186,3 +186,29 @@ func TestLostAnswerIsRepeated(t *testing.T) {
 		})
 	}
 }
+
+// A sender repeats a lost answer only after the time that it could take. Two such waits outlast the member's patience.
+func TestTwoLostAnswersAreAGapInAFleetOfTwo(t *testing.T) {
+	virtual(t, func(t *testing.T, h *harness) {
+		network := new(slowNetwork)
+		publisher, recorders := network.start(t, h, 2)
+		var losses atomic.Int64
+		var vanish func() error
+		vanish = func() error {
+			if losses.Add(1) < 2 {
+				network.fault.Store(&vanish)
+			}
+			return nil
+		}
+		network.fault.Store(&vanish)
+		for range 2 {
+			publish(t, publisher, string(make([]byte, 1_000_000)))
+		}
+		time.Sleep(20 * time.Second)
+
+		got, gaps := len(recorders[0].Messages()), recorders[0].Gaps()
+		if losses.Load() != 2 || got == 2 || !slices.ContainsFunc(gaps, broadcast.Gap.MustFlush) {
+			t.Errorf("%d lost answers gave %d of 2 messages and the gaps %v, want a loss with a gap", losses.Load(), got, gaps)
+		}
+	})
+}
