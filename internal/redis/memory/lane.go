@@ -14,6 +14,7 @@ type lane struct {
 	changed  sync.Cond
 	parcels  []parcel
 	frozen   bool
+	instant  bool  // parcels arrive before they are due: see Server.SetInstant
 	ended    bool  // the writer has closed: Read returns io.EOF after the queued data
 	broken   error // if not nil, Read returns this error at once
 	deadline time.Time
@@ -59,7 +60,7 @@ func (l *lane) Read(b []byte) (int, error) {
 		case len(l.parcels) == 0 && l.ended:
 			return 0, io.EOF
 		case len(l.parcels) == 0:
-		case !now.Before(l.parcels[0].due):
+		case l.hasArrived(now):
 			return l.take(b, now), nil
 		case next.IsZero() || l.parcels[0].due.Before(next):
 			next = l.parcels[0].due
@@ -68,9 +69,12 @@ func (l *lane) Read(b []byte) (int, error) {
 	}
 }
 
+// hasArrived reports whether the simulated latency of the first parcel has passed.
+func (l *lane) hasArrived(now time.Time) bool { return l.instant || !now.Before(l.parcels[0].due) }
+
 // take moves the queued bytes whose simulated latency has passed into b.
 func (l *lane) take(b []byte, now time.Time) (n int) {
-	for n < len(b) && len(l.parcels) > 0 && !now.Before(l.parcels[0].due) {
+	for n < len(b) && len(l.parcels) > 0 && l.hasArrived(now) {
 		first := &l.parcels[0]
 		copied := copy(b[n:], first.data)
 		n += copied

@@ -75,6 +75,7 @@ func (r *Route) Dial() (net.Conn, error) {
 	w := &wire{route: r}
 	w.toServer.changed.L, w.toClient.changed.L = &r.mu, &r.mu
 	r.classify(w, Data)
+	w.setInstant(s.instant)
 	r.wires[w] = struct{}{}
 	s.accept(w)
 	return w, nil
@@ -142,6 +143,14 @@ func (r *Route) classify(w *wire, kind Connections) {
 	w.kind = kind
 	for _, l := range []*lane{&w.toServer, &w.toClient} {
 		l.frozen = r.frozen&kind != 0
+		l.changed.Broadcast()
+	}
+}
+
+// setInstant applies Server.SetInstant to the connection. The caller holds the route's mutex.
+func (w *wire) setInstant(instant bool) {
+	for _, l := range []*lane{&w.toServer, &w.toClient} {
+		l.instant = instant
 		l.changed.Broadcast()
 	}
 }

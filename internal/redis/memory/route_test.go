@@ -69,6 +69,19 @@ func TestRoute(t *testing.T) {
 			f.data.send("PING")
 			f.data.expect(t, '+', 6*ms)
 		},
+		"an instant server ignores the latency, also in transit": func(t *testing.T, f fixture) {
+			f.route.SetLatency(3 * ms)
+			f.data.send("PING")
+			synctest.Wait()
+			f.server.SetInstant(true)
+			f.data.expect(t, '+', 0)
+			later := dial(t, f.route)
+			later.send("PING")
+			later.expect(t, '+', 0)
+			f.server.SetInstant(false)
+			later.send("PING")
+			later.expect(t, '+', 6*ms)
+		},
 		"a delayed link keeps its order": func(t *testing.T, f fixture) {
 			f.route.DelayLinks(50 * ms)
 			f.data.send("SET k v")

@@ -47,6 +47,7 @@ type Server struct {
 	evicted       int
 	full          bool
 	loading       bool
+	instant       bool
 	closed        bool
 }
 
@@ -106,6 +107,16 @@ func (s *Server) SetLoading(loading bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.loading = loading
+}
+
+// SetInstant makes all routes of the server ignore their latency and their delays, also for the bytes in transit.
+func (s *Server) SetInstant(instant bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.instant = instant
+	for c := range s.connections {
+		c.wire.route.change(func() { c.wire.setInstant(instant) })
+	}
 }
 
 // Disable makes the server reject commands such as "ROLE" or "CLIENT TRACKING" as unknown, as managed services do. It

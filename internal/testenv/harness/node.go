@@ -90,8 +90,16 @@ func openPatiently(ctx context.Context, options nearcache.Options) (*nearcache.C
 }
 
 // CloseNode closes a node, and fails the test if that returns an error.
+//
+// In a cleanup, the in-memory servers have no latency meanwhile. rueidis holds the mutex of its pool while it waits for
+// the last reply on each connection. A goroutine that waits for that mutex stops virtual time, so a delayed reply would
+// never arrive.
 func CloseNode(t testing.TB, client *nearcache.Client) {
 	t.Helper()
+	if inCleanup := t.Context().Err() != nil; inCleanup {
+		setInstant(t, true)
+		defer setInstant(t, false)
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
 	if err := client.Close(ctx); err != nil {

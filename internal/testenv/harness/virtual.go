@@ -82,10 +82,24 @@ type Memory struct {
 // hop is the latency of a Memory in each direction. It makes virtual time advance in a loop of round trips.
 const hop = 10 * time.Microsecond
 
+// memories maps each running *memory.Server to its test.
+var memories sync.Map
+
+// setInstant calls SetInstant on the in-memory servers of a test.
+func setInstant(t testing.TB, instant bool) {
+	for server, owner := range memories.Range {
+		if owner == t {
+			server.(*memory.Server).SetInstant(instant)
+		}
+	}
+}
+
 // StartMemory starts an in-memory server that ends with the test.
 func StartMemory(t testing.TB) *Memory {
 	server := memory.New()
 	t.Cleanup(server.Close)
+	memories.Store(server, t)
+	t.Cleanup(func() { memories.Delete(server) })
 	m := &Memory{Route: server.NewRoute(), Server: server, calls: make(map[string]int)}
 	m.SetLatency(hop)
 	m.Observe(func(command []string) {

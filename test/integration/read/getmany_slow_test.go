@@ -37,14 +37,7 @@ func storedRows(
 	for _, change := range changes {
 		change(&options)
 	}
-	cache := NewCache(t, Open(t, options), config)
-	// rueidis's Close holds a mutex while it waits for a reply. A dial that waits for that mutex stops the virtual
-	// clock, so no reply may be delayed by then.
-	t.Cleanup(func() {
-		server.SetLatency(0)
-		time.Sleep(time.Second)
-	})
-	return server, cache, loaded
+	return server, NewCache(t, Open(t, options), config), loaded
 }
 
 func readPageWithin(t *testing.T, cache *nearcache.Cache[string], keys []string, timeout time.Duration) {
