@@ -166,7 +166,7 @@ func (s *Server) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := p.Await(ctx, func() error { return s.answers(ctx, p) }); err != nil {
+	if err := s.awaitAnswer(ctx, p); err != nil {
 		p.Kill()
 		if strings.Contains(s.wholeLog()[earlier:], "Address already in use") {
 			return fmt.Errorf("%w: %d", errPortTaken, s.port)
@@ -242,10 +242,24 @@ func (s *Server) configuration() []byte {
 	return b.Bytes()
 }
 
+// awaitAnswer waits until the process p answers. The first probes are short, because a silent program may hold the port.
+// Their timeout doubles whenever it expires, because a busy machine may need longer for every probe.
+func (s *Server) awaitAnswer(ctx context.Context, p *child.Process) error {
+	timeout := time.Second
+	return p.Await(ctx, func() error {
+		probe, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		began := time.Now()
+		err := s.answers(probe, p)
+		if time.Since(began) >= timeout {
+			timeout *= 2
+		}
+		return err
+	})
+}
+
 // answers succeeds when the process p itself answers on the port: whoever else listens there gives another process id.
 func (s *Server) answers(ctx context.Context, p *child.Process) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
 	client, err := s.outside(ctx)
 	if err != nil {
 		return err
