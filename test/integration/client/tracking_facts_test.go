@@ -44,6 +44,7 @@ func TestFact01OnePushPerTurn(t *testing.T) {
 		server := redistest.Start(t, redistest.Config{})
 		options := OptionsFor(server)
 		options.MaxStaleness = Endless
+		options.RemoteTimeout = time.Minute // a heartbeat waits until the node has applied the push
 		client := Open(t, options)
 		cache := StringCache(t, client, nil)
 		server.Do(t, "EVAL", script, "1", Prefix, strconv.Itoa(many), "old")

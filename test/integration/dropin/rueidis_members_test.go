@@ -10,11 +10,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-// memberTTLs imitates SPTTL of Redis 8.12 for a set whose member "short" has five seconds left.
+// memberTTLs imitates SPTTL of Redis 8.12 for a set whose member "short" has ten minutes left.
 const memberTTLs = `
 local ttls = {}
 for i, member in ipairs(ARGV) do
-	ttls[i] = redis.call('SISMEMBER', KEYS[1], member) == 0 and -2 or member == 'short' and 5000 or -1
+	ttls[i] = redis.call('SISMEMBER', KEYS[1], member) == 0 and -2 or member == 'short' and 600000 or -1
 end
 return ttls`
 
@@ -26,6 +26,28 @@ func setCommands(b rueidis.Builder) map[string]rueidis.Cacheable {
 		"SMEMBERS":        b.Smembers().Key("test:s").Cache().Pin(),
 		"SCARD":           b.Scard().Key("test:s").Cache().Pin(),
 		"TYPE":            b.Type().Key("test:s").Cache().Pin(),
+	}
+}
+
+// briefTTL is how long L1 keeps a reply that depends on members whose TTLs are unknown.
+const briefTTL = time.Second
+
+// wantCachedFor checks that L1 serves a command's reply, and keeps it for about ttl. A busy machine may need longer than
+// a short ttl for two reads. The second read then need not be a hit.
+func wantCachedFor(t *testing.T, client rueidis.Client, command rueidis.Cacheable, ttl time.Duration) {
+	t.Helper()
+	var result rueidis.RedisResult
+	Eventually(t, "a hit", func() bool {
+		began := time.Now()
+		for range 2 {
+			result = client.DoCache(Bounded(t), command, time.Hour)
+			Check(t, result.Error())
+		}
+		return result.IsCacheHit() || time.Since(began) >= ttl
+	})
+	left := time.Duration(result.CachePTTL()) * time.Millisecond
+	if left < 0 || left < ttl-2*Patience || left > ttl+time.Millisecond {
+		t.Errorf("%q is kept for %v, want %v", command.Commands(), left, ttl)
 	}
 }
 
@@ -50,18 +72,21 @@ func TestRueidisSetMembersExpire(t *testing.T) {
 				}
 				return args, true
 			})
-			_, client := Wrapped(t, OptionsAt(proxy.Addr()))
+			_, client := Wrapped(t, OptionsFor(proxy))
 			commands := setCommands(client.B())
 			if server.Version().AtLeast(7, 0) {
 				commands["SORT_RO"] = client.B().SortRo().Key("test:s").Alpha().Cache().Pin()
 				commands["EVAL_RO"] = client.B().EvalRo().Script(`return redis.call("SCARD", KEYS[1])`).Numkeys(1).Key("test:s").Cache().Pin()
 			}
 			for name, command := range commands {
-				result := warmCommand(t, client, func() rueidis.Cacheable { return command }, func(result rueidis.RedisResult) { Check(t, result.Error()) })
-				left := time.Duration(result.CachePTTL()) * time.Millisecond
-				if short := left <= 5*time.Second; short != (expire && name != "SISMEMBER other") {
-					t.Errorf("%s is kept for %v", name, left)
+				want := briefTTL
+				switch {
+				case !expire, name == "SISMEMBER other":
+					want = time.Hour
+				case name == "SISMEMBER", name == "SMISMEMBER":
+					want = 10 * time.Minute
 				}
+				wantCachedFor(t, client, command, want)
 			}
 			if n := proxy.Count("SPTTL"); !expire && n != 1 {
 				t.Errorf("SPTTL was sent %d times", n)

@@ -217,26 +217,32 @@ func TestRueidisFirstSubscriptionSharesAPipeline(t *testing.T) {
 	}
 }
 
-// A slowHandler counts messages. Each takes a round trip, so most of a burst is still waiting when the test goes on.
+// A slowHandler counts messages. It begins only once start is closed, and takes a round trip for each message. So a
+// whole burst is still waiting when the test goes on.
 type slowHandler struct {
 	t       *testing.T
 	client  rueidis.Client
+	start   chan struct{}
 	handled atomic.Int32
 }
 
 func (h *slowHandler) handle(rueidis.PubSubMessage) {
+	select {
+	case <-h.start:
+	case <-h.t.Context().Done():
+	}
 	_ = h.client.Do(h.t.Context(), h.client.B().Ping().Build())
 	h.handled.Add(1)
 }
 
 func TestRueidisReturnHookFollowsTheLastMessage(t *testing.T) {
 	t.Parallel()
-	const burst = 500
+	const burst = 20
 	server := redistest.Start(t, redistest.Config{})
 	options := OptionsFor(server)
 	options.Redis.DisableRetry = true // or the hook's error would renew the subscription
 	_, client := Wrapped(t, options)
-	handler, subscribed := &slowHandler{t: t, client: client}, make(chan struct{}, 2)
+	handler, subscribed := &slowHandler{t: t, client: client, start: make(chan struct{})}, make(chan struct{}, 2)
 	ctx := rueidis.WithOnSubscriptionHook(t.Context(), func(rueidis.PubSubSubscription) { subscribed <- struct{}{} })
 	ctx = rueidis.WithOnReceiveReturnHook(ctx, func(error, rueidis.CommandClient) error {
 		return fmt.Errorf("%d handled", handler.handled.Load())
@@ -246,6 +252,7 @@ func TestRueidisReturnHookFollowsTheLastMessage(t *testing.T) {
 	await(t, subscribed)
 	publishBurst(t, server, burst)
 	Check(t, client.Do(t.Context(), client.B().Unsubscribe().Channel("chat").Build()).Error())
+	close(handler.start)
 	if err := await(t, ended); fmt.Sprint(err) != fmt.Sprintf("%d handled", burst) {
 		t.Errorf("the hook has returned: %v", err)
 	}
@@ -253,15 +260,16 @@ func TestRueidisReturnHookFollowsTheLastMessage(t *testing.T) {
 
 func TestRueidisDedicatedCloseFollowsTheLastMessage(t *testing.T) {
 	t.Parallel()
-	const burst = 500
+	const burst = 20
 	server, client := chatClient(t)
-	handler := &slowHandler{t: t, client: client}
+	handler := &slowHandler{t: t, client: client, start: make(chan struct{})}
 	dedicated, release := client.Dedicate()
 	defer release()
 	dedicated.SetPubSubHooks(rueidis.PubSubHooks{OnMessage: handler.handle})
 	Check(t, dedicated.Do(t.Context(), client.B().Subscribe().Channel("chat").Build()).Error())
 	publishBurst(t, server, burst)
 	Check(t, dedicated.Do(t.Context(), client.B().Ping().Build()).Error())
+	close(handler.start)
 	dedicated.Close()
 	if handled := handler.handled.Load(); handled != burst {
 		t.Errorf("Close has returned after %d of %d messages", handled, burst)

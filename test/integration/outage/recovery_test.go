@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -180,36 +179,37 @@ func TestInvalidationsWaitForRights(t *testing.T) {
 
 // A job that changes many rows during an outage deletes no other key under the prefix.
 func TestManyInvalidationsWait(t *testing.T) {
-	t.Parallel()
-	server := redistest.Start(t, redistest.Config{})
-	proxy := StartProxy(t, server)
-	var version atomic.Int64
-	client := Open(t, OptionsFor(proxy))
-	cache := NewCache(t, client, sourced(&version))
-	server.Do(t, "SET", Prefix+"42:cart", "kept")
-	Want(t, cache, "last", "0 last")
-	proxy.Refuse(true)
-	AwaitDown(t, client)
-	version.Store(1)
-	keys := make([]string, 10_001)
-	for i := range keys {
-		keys[i] = fmt.Sprint(i)
-	}
-	keys[len(keys)-1] = "last"
-	if err := cache.DeleteMany(t.Context(), keys); !errors.Is(err, nearcache.ErrPending) {
-		t.Fatal(err)
-	}
-	proxy.Refuse(false)
-	Want(t, cache, "last", "1 last")
-	ctx, cancel := context.WithTimeout(t.Context(), Patience)
-	defer cancel()
-	Check(t, client.Close(ctx)) // all are delivered
-	if value, _ := Stored(t, server, Prefix+"42:cart"); value != "kept" {
-		t.Errorf("the other program's key holds %q", value)
-	}
-	if value, there := Stored(t, server, Prefix+"last"); there && !strings.Contains(value, "1 last") {
-		t.Errorf("Redis holds %q", value)
-	}
+	Virtual(t, func(t *testing.T) {
+		server := StartRedis(t)
+		proxy := StartProxy(t, server)
+		var version atomic.Int64
+		client := Open(t, OptionsFor(proxy))
+		cache := NewCache(t, client, sourced(&version))
+		server.Do(t, "SET", Prefix+"42:cart", "kept")
+		Want(t, cache, "last", "0 last")
+		proxy.Refuse(true)
+		AwaitDown(t, client)
+		version.Store(1)
+		keys := make([]string, 10_001)
+		for i := range keys {
+			keys[i] = fmt.Sprint(i)
+		}
+		keys[len(keys)-1] = "last"
+		if err := cache.DeleteMany(t.Context(), keys); !errors.Is(err, nearcache.ErrPending) {
+			t.Fatal(err)
+		}
+		proxy.Refuse(false)
+		Want(t, cache, "last", "1 last")
+		ctx, cancel := context.WithTimeout(t.Context(), Patience)
+		defer cancel()
+		Check(t, client.Close(ctx)) // all are delivered
+		if value, _ := Stored(t, server, Prefix+"42:cart"); value != "kept" {
+			t.Errorf("the other program's key holds %q", value)
+		}
+		if value, there := Stored(t, server, Prefix+"last"); there && !strings.Contains(value, "1 last") {
+			t.Errorf("Redis holds %q", value)
+		}
+	})
 }
 
 func TestInvalidatePrefix(t *testing.T) {
@@ -241,33 +241,34 @@ func TestInvalidatePrefix(t *testing.T) {
 
 // Updates of one process do not get into each other's way.
 func TestUpdatesQueue(t *testing.T) {
-	t.Parallel()
-	server := redistest.Start(t, redistest.Config{})
-	var nodes []*nearcache.Cache[int]
-	for range 2 {
-		nodes = append(nodes, NewCache(t, Open(t, OptionsFor(server)), nearcache.Config[int]{LoadTimeout: Patience})) // an update waits that long for its turn
-	}
-	// An update is tried 64 times, and each failure needs a write of the other node. So none fails, however slow its node is.
-	const each = 63
-	var running sync.WaitGroup
-	var changing [2]atomic.Int64
-	for i := range 2 * each {
-		running.Go(func() {
-			_, err := nodes[i%2].Update(t.Context(), "counter", func(n int, _ bool) (int, error) {
-				defer changing[i%2].Add(-1)
-				if changing[i%2].Add(1) > 1 {
-					t.Error("two updates of one node run at once")
-				}
-				runtime.Gosched()
-				return n + 1, nil
+	Virtual(t, func(t *testing.T) {
+		server := StartRedis(t)
+		var nodes []*nearcache.Cache[int]
+		for range 2 {
+			nodes = append(nodes, NewCache(t, Open(t, OptionsFor(server)), nearcache.Config[int]{}))
+		}
+		// An update is tried 64 times, and each failure needs a write of the other node. So none fails.
+		const each = 63
+		var running sync.WaitGroup
+		var changing [2]atomic.Int64
+		for i := range 2 * each {
+			running.Go(func() {
+				_, err := nodes[i%2].Update(t.Context(), "counter", func(n int, _ bool) (int, error) {
+					defer changing[i%2].Add(-1)
+					if changing[i%2].Add(1) > 1 {
+						t.Error("two updates of one node run at once")
+					}
+					time.Sleep(time.Millisecond)
+					return n + 1, nil
+				})
+				Check(t, err)
 			})
-			Check(t, err)
-		})
-	}
-	running.Wait()
-	if value, _ := Stored(t, server, Prefix+"counter"); value != fmt.Sprint(2*each) {
-		t.Errorf("%d increments: %s", 2*each, value)
-	}
+		}
+		running.Wait()
+		if value, _ := Stored(t, server, Prefix+"counter"); value != fmt.Sprint(2*each) {
+			t.Errorf("%d increments: %s", 2*each, value)
+		}
+	})
 }
 
 // A buffer that is used again after Set has returned does not reach Redis.
