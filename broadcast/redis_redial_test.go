@@ -23,6 +23,7 @@ func TestHeartbeatsShareAFailedDial(t *testing.T) {
 			var down atomic.Bool
 			var refused atomic.Int64
 			option := server.ClientOption()
+			option.Dialer.Timeout = patience // by default, the constructor does not wait for a slow attempt
 			option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, _ *tls.Config) (net.Conn, error) {
 				if down.Load() {
 					refused.Add(1)
@@ -37,11 +38,11 @@ func TestHeartbeatsShareAFailedDial(t *testing.T) {
 				return transport.Send(t.Context(), broadcast.Frame{Topic: topic, Data: []byte("beat"), Control: true})
 			}
 			outage := func() {
+				began := time.Now()
 				refused.Store(0)
 				down.Store(true)
 				defer down.Store(false)
 				server.Do(t, "CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
-				began := time.Now()
 				for topic := range 300 {
 					if heartbeat(strconv.Itoa(topic)) == nil {
 						t.Fatal("a heartbeat succeeded during the outage")

@@ -180,7 +180,9 @@ func TestRedisStreamsDuringMigration(t *testing.T) {
 	servers[0].Do(t, "CLUSTER", "SETSLOT", slot, "MIGRATING", id(servers[1]))
 	transport := (&direct{redisTransports["streams"], servers[0].ClientOption()}).Transport(t)
 	for _, control := range []bool{false, true} { // a read of several keys needs them all
-		testutil.Check(t, transport.Send(t.Context(), broadcast.Frame{Topic: "topic", Data: []byte("frame"), Control: control}))
+		// Each check of the topology disconnects from a node without slots. The bus repeats a frame that fails then.
+		frame := broadcast.Frame{Topic: "topic", Data: []byte("frame"), Control: control}
+		eventually(t, "a frame to be sent", func() bool { return transport.Send(t.Context(), frame) == nil })
 	}
 	bus, r := newBus(t, broadcast.Options{Transport: transport}), broadcasttest.NewRecorder(nil)
 	s := subscribe(t, bus, r.Handler(), broadcast.ReceiveOwn())

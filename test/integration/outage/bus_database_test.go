@@ -29,7 +29,8 @@ func TestPubSubSeparatesDatabases(t *testing.T) {
 	var recorders []*broadcasttest.Recorder
 	for _, node := range nodes {
 		options := broadcast.RedisOptions{Client: server.ClientOption(), JoinDatabases: node.join}
-		options.Client.SelectDB, options.Client.ConnWriteTimeout = node.database, Patience
+		options.Client.SelectDB = node.database
+		options.Client.Dialer.Timeout, options.Client.ConnWriteTimeout = Patience, Patience
 		transport, err := broadcast.NewRedisPubSub(options)
 		Check(t, err)
 		bus, err := broadcast.New(broadcast.Options{Transport: transport})

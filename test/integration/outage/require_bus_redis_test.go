@@ -16,6 +16,7 @@ import (
 func openOnStreams(t *testing.T, address string) *nearcache.Client {
 	t.Helper()
 	options := OptionsAt(address)
+	options.Redis.Dialer.Timeout, options.Redis.ConnWriteTimeout = Patience, Patience
 	transport, err := broadcast.NewRedisStreams(broadcast.RedisStreamsOptions{RedisOptions: broadcast.RedisOptions{Client: options.Redis}})
 	Check(t, err)
 	options.Bus, err = broadcast.New(broadcast.Options{Transport: transport})

@@ -167,7 +167,9 @@ func TestOpenNamesAProxyThatClosesAtHello(t *testing.T) {
 			Mentions(t, err, "the connection at HELLO", "proxy without RESP3")
 		}
 		// With RequireBus, the transport connects first.
-		_, err := broadcast.NewRedisStreams(broadcast.RedisStreamsOptions{RedisOptions: broadcast.RedisOptions{Client: OptionsAt(address).Redis}})
+		client := OptionsAt(address).Redis
+		client.Dialer.Timeout = Patience // by default, the constructor does not wait for a slow attempt
+		_, err := broadcast.NewRedisStreams(broadcast.RedisStreamsOptions{RedisOptions: broadcast.RedisOptions{Client: client}})
 		Mentions(t, err, "the connection at HELLO", "proxy without RESP3")
 	}
 }

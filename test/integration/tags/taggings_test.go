@@ -102,7 +102,7 @@ func TestTagsOfTwoReleasesWhileLoading(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	source := NewSource(map[string]string{"k": "old"})
-	old := releaseTagged(t, OptionsFor(server), source, nearcache.Config[string]{}, "tenant:7")
+	old := releaseTagged(t, OptionsFor(server), source, nearcache.Config[string]{LoadTimeout: Patience}, "tenant:7")
 	now := releaseTagged(t, OptionsFor(server), source, nearcache.Config[string]{}, "tenant:7", "orders")
 	old.during = func() {
 		source.Set("k", "new")
