@@ -173,6 +173,8 @@ func TestTyped(t *testing.T) {
 				restore()
 				r.step("Invalidate", func() error { return c.cache.Invalidate(ctx, c.present...) }, c.holds(0))
 				restore()
+				r.step("Invalidate in a scope", inOneScope(ctx, c.present, c.cache.Invalidate), c.holds(0))
+				restore()
 				r.step("Client.Invalidate", func() error { return c.client.Invalidate(ctx, full...) }, c.holds(0))
 				restore()
 				r.step("Forget", func() error { return c.client.Forget(ctx, full...) }, c.holds(0))
