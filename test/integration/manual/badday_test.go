@@ -24,11 +24,10 @@ var (
 // writingBlocks is the table of TestBadDays and TestBadDaysOnDatabases.
 var writingBlocks = []writingBlock{
 	{"docs/tutorial.md", "func Rename(", []string{"tutorialRename"}, onFiles, ""},
-	{"docs/guide.md", "func rename(", []string{"guideRename"}, onPostgres, ""},
+	{"docs/guide.md", "func rename(", []string{"guideRename"}, onDatabases, ""},
 	{"docs/lists.md", "func addOrder(", []string{"listInsert", "listMove", "listRemove"}, onPostgres, ""},
-	{"docs/writes.md", "func write(", []string{"nestedWrite", "changedTags", "nestedTags"}, onDatabases, ""},
-	{"docs/writes.md", "func renameInTransaction(", []string{"sqlTransaction"}, onDatabases, ""},
-	{"docs/gorm.md", "func save(", []string{"gormSave"}, onDatabases, ""},
+	{"docs/writes.md", "func renameHotRow(", []string{"hotRow"}, onPostgres, ""},
+	{"docs/gorm.md", "func save(", []string{"gormSave", "nestedSave", "gormTags", "nestedTags"}, onDatabases, ""},
 	{"docs/gorm.md", "func moveTeam(", []string{"gormCondition"}, onDatabases, ""},
 	{"docs/binlog.md", "func handleEvent(", []string{"binlogEvent"}, onFiles, ""},
 	{"docs/removing.md", "func erase(", []string{"erasure"}, onPostgres, ""},
@@ -49,7 +48,7 @@ var writingBlocks = []writingBlock{
 }
 
 var writingCall = regexp.MustCompile(
-	`(\.(Set|SetMany|Update\w*|Touch|Del|Delete\w*|Invalidate\w*|Forget|Clear|Flush|Exec|ExecContext|Save|Create)|\bexecute|\bwrite|\bchanged)\(`)
+	`(\.(Set|SetMany|Update\w*|Touch|Del|Delete\w*|Invalidate\w*|Forget|Clear|Flush|Exec|ExecContext|Save|Create)|\brename)\(`)
 
 // writingCode returns the Go blocks of a page that write or invalidate, except for those that are tests.
 func writingCode(t *testing.T, page string) []string {

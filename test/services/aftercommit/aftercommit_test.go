@@ -21,33 +21,32 @@ func TestPageHasTheTestedCode(t *testing.T) {
 	source, err := os.ReadFile("recipe_test.go")
 	harness.Check(t, err)
 	var blocks []string
-	for _, name := range []string{"docs/writes.md", "docs/gorm.md"} {
+	for _, name := range []string{"docs/guide.md", "docs/gorm.md"} {
 		page, err := os.ReadFile("../../../" + name)
 		harness.Check(t, err)
 		for _, match := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllSubmatch(page, -1) {
-			blocks = append(blocks, string(match[1]))
+			if code := string(match[1]); name == "docs/gorm.md" || strings.HasPrefix(code, "func rename(") {
+				blocks = append(blocks, code)
+			}
 		}
 	}
 	if len(blocks) == 0 || !strings.HasSuffix(string(source), strings.Join(blocks, "\n")) {
-		t.Error("recipe_test.go must end with the Go blocks of docs/writes.md and docs/gorm.md")
+		t.Error("recipe_test.go must end with the guide's rename and the Go blocks of docs/gorm.md")
 	}
 }
 
 // An eagerUser deletes its key in the hook, which is the mistake that the recipe avoids.
-type eagerUser struct {
-	ID, Name string
-	service  *service
-}
+type eagerUser struct{ ID, Name string }
 
 func (*eagerUser) TableName() string { return "users" }
 
 func (u *eagerUser) AfterSave(tx *gorm.DB) error {
-	return u.service.writer.Delete(tx.Statement.Context, u.ID)
+	return users.Delete(tx.Statement.Context, u.ID)
 }
 
 func TestDeleteInAfterSaveLeavesAStaleRow(t *testing.T) {
 	s := start(t, sqltest.StartPostgres(t), 0)
-	harness.Check(t, orm.Save(&eagerUser{"1", "new", s}).Error)
+	harness.Check(t, orm.Save(&eagerUser{"1", "new"}).Error)
 
 	row, err := load(t.Context(), 1)
 	harness.Check(t, err)
@@ -62,16 +61,12 @@ func renamed(id uint) *User {
 	return &User{Model: gorm.Model{ID: id, CreatedAt: time.Now()}, Name: "new"}
 }
 
-// inTransaction calls run in a transaction inside write.
-func inTransaction(ctx context.Context, run func(*gorm.DB) error) error {
-	return write(ctx, func(ctx context.Context) error { return orm.WithContext(ctx).Transaction(run) })
-}
-
-// saveIn renames a user in a transaction, with a nested write.
+// saveIn renames a user in a transaction, with a nested scope.
 func saveIn(tx *gorm.DB, id uint) error {
-	return write(tx.Statement.Context, func(ctx context.Context) error {
-		return errors.Join(tx.Save(renamed(id)).Error, changed(ctx, userKey(id)))
+	_, err := nearcache.DeferInvalidations(tx.Statement.Context, func(ctx context.Context) error {
+		return errors.Join(tx.Save(renamed(id)).Error, usersByID.Invalidate(ctx, id))
 	})
+	return err
 }
 
 func TestGormWrites(t *testing.T) { onEachDatabase(t, testGormWrites) }
@@ -81,7 +76,7 @@ func testGormWrites(t *testing.T, server sqltest.Server) {
 	saveAndFail := func(tx *gorm.DB) error { return errors.Join(saveIn(tx, 2), refusal) }
 	unchanged := []string{"old", "old", absent}
 	endedWrite := func(ctx context.Context) (ended context.Context) {
-		_ = write(ctx, func(ctx context.Context) error {
+		_, _ = nearcache.DeferInvalidations(ctx, func(ctx context.Context) error {
 			ended = ctx
 			return nil
 		})
@@ -105,15 +100,15 @@ func testGormWrites(t *testing.T, server sqltest.Server) {
 	}, {
 		name: "a soft deletion",
 		run: func(ctx context.Context) error {
-			return inTransaction(ctx, func(tx *gorm.DB) error {
-				return errors.Join(tx.Delete(&User{}, 1).Error, changed(tx.Statement.Context, userKey(1)))
+			return inORM(ctx, func(ctx context.Context, tx *gorm.DB) error {
+				return errors.Join(tx.Delete(&User{}, 1).Error, usersByID.Invalidate(ctx, 1))
 			})
 		},
 		want: []string{absent, "old", absent},
 	}, {
-		name: "nested writes around a rollback to a savepoint",
+		name: "nested scopes around a rollback to a savepoint",
 		run: func(ctx context.Context) error {
-			return inTransaction(ctx, func(tx *gorm.DB) error {
+			return inORM(ctx, func(_ context.Context, tx *gorm.DB) error {
 				err := saveIn(tx, 1)
 				_ = tx.Transaction(saveAndFail)
 				return errors.Join(err, saveIn(tx, 3))
@@ -121,8 +116,10 @@ func testGormWrites(t *testing.T, server sqltest.Server) {
 		},
 		want: []string{"new", "old", "new"},
 	}, {
-		name:  "a rollback",
-		run:   func(ctx context.Context) error { return inTransaction(ctx, saveAndFail) },
+		name: "a rollback",
+		run: func(ctx context.Context) error {
+			return inORM(ctx, func(_ context.Context, tx *gorm.DB) error { return saveAndFail(tx) })
+		},
 		fails: refusal.Error(),
 		want:  unchanged,
 	}, {
@@ -130,15 +127,11 @@ func testGormWrites(t *testing.T, server sqltest.Server) {
 		run:  func(ctx context.Context) error { return save(endedWrite(ctx), renamed(1)) },
 		want: []string{"new", "old", absent},
 	}, {
-		name:  "changed outside write",
-		run:   func(ctx context.Context) error { return changed(ctx, userKey(1)) },
-		fails: "inside write",
-		want:  unchanged,
-	}, {
-		name:  "changed with the context of an ended write",
-		run:   func(ctx context.Context) error { return changed(endedWrite(ctx), userKey(1)) },
-		fails: "inside write",
-		want:  unchanged,
+		name: "a hook inside inORM",
+		run: func(ctx context.Context) error {
+			return inORM(ctx, func(_ context.Context, tx *gorm.DB) error { return tx.Save(&eagerUser{"1", "new"}).Error })
+		},
+		want: []string{"new", "old", absent},
 	}} {
 		t.Run(test.name, func(t *testing.T) {
 			s := start(t, server, 0)
@@ -184,7 +177,7 @@ func TestMariaDBNeedsATransaction(t *testing.T) {
 		rename func(ctx context.Context, id, name string) error
 		row    string
 	}{
-		"a transaction rolls back": {renameInTransaction, "old"},
+		"a transaction rolls back": {rename, "old"},
 		"a bare statement leaves a stale item": {func(ctx context.Context, id, name string) error {
 			_, err := db.ExecContext(ctx, "UPDATE users SET name = $2 WHERE id = $1", id, name)
 			return errors.Join(err, client.Invalidate(context.WithoutCancel(ctx), "user:"+id))
@@ -222,7 +215,7 @@ func TestMariaDBNeedsATransaction(t *testing.T) {
 func TestFailures(t *testing.T) {
 	server := sqltest.StartPostgres(t)
 	for library, update := range map[string]func(context.Context) error{
-		"sql":  func(ctx context.Context) error { return renameInTransaction(ctx, "1", "new") },
+		"sql":  func(ctx context.Context) error { return rename(ctx, "1", "new") },
 		"GORM": func(ctx context.Context) error { return save(ctx, renamed(1)) },
 	} {
 		t.Run(library+"/a panic follows the commit", func(t *testing.T) {
@@ -233,7 +226,7 @@ func TestFailures(t *testing.T) {
 				}
 				s.wantNames("new", "old", absent)
 			}()
-			_ = write(t.Context(), func(ctx context.Context) error {
+			_, _ = nearcache.DeferInvalidations(t.Context(), func(ctx context.Context) error {
 				harness.Check(t, update(ctx))
 				panic("bug")
 			})
@@ -255,10 +248,11 @@ func TestSourceLagCoversALateCommit(t *testing.T) {
 			s := start(t, server, sourceLag)
 			late, err := db.BeginTx(t.Context(), nil)
 			harness.Check(t, err)
-			harness.Check(t, write(t.Context(), func(ctx context.Context) error {
+			_, err = nearcache.DeferInvalidations(t.Context(), func(ctx context.Context) error {
 				_, err := late.ExecContext(ctx, "UPDATE users SET name = 'new' WHERE id = '1'")
-				return errors.Join(err, changed(ctx, "user:1"))
-			}))
+				return errors.Join(err, users.Invalidate(ctx, "1"))
+			})
+			harness.Check(t, err)
 			harness.Check(t, late.Commit())
 			s.wantNames(want, "old", absent)
 		})

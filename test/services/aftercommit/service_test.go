@@ -27,7 +27,6 @@ const absent = "(absent)"
 // The table starts with the users 1 and 2, both named "old". User 3 does not exist.
 type service struct {
 	t      *testing.T
-	writer *nearcache.Cache[User]
 	reader *nearcache.Cache[User]
 }
 
@@ -53,7 +52,9 @@ func start(t *testing.T, server sqltest.Server, sourceLag time.Duration) *servic
 	s.reader, err = nearcache.New(redis.NewClient(t, options), config)
 	harness.Check(t, err)
 	client = redis.NewClient(t, options)
-	s.writer, err = nearcache.New(client, config)
+	users, err = nearcache.New(client, config)
+	harness.Check(t, err)
+	usersByID, err = nearcache.NewKeyed[uint](users)
 	harness.Check(t, err)
 	return s
 }

@@ -205,7 +205,7 @@ func BenchmarkBrokenConnections(b *testing.B) {
 		time.Sleep(200 * time.Millisecond)
 	}
 	for event, breakConnections := range map[string]func(){"restart": restart, "terminate": terminate} {
-		for name, rename := range map[string]renamer{"db.Conn": rename, "db.ExecContext": renameOnPool} {
+		for name, rename := range map[string]renamer{"db.BeginTx": rename, "db.Conn": renameHotRow, "db.ExecContext": renameOnPool} {
 			b.Run(event+","+name, func(b *testing.B) {
 				useConnections(b, poolSize) // opens them
 				useConnections(b, poolSize) // pgx always pings at the first reuse

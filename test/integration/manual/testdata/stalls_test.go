@@ -11,7 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
@@ -77,8 +79,8 @@ func TestWriteThatEndsInAPoolersQueue(t *testing.T) {
 		rename renamer
 		want   error // of a read that does not load
 	}{
-		"a transaction keeps the item": {renameInTransaction, nil},
-		"execute drops it":             {rename, nearcache.ErrNotCached},
+		"a transaction keeps the item": {rename, nil},
+		"a bare statement drops it":    {renameHotRow, nearcache.ErrNotCached},
 	} {
 		t.Run(name, func(t *testing.T) {
 			pooler := server.Pooler(t, "postgres")
@@ -100,6 +102,24 @@ func TestWriteThatEndsInAPoolersQueue(t *testing.T) {
 				t.Errorf("the read returned %v, want %v", err, c.want)
 			}
 		})
+	}
+}
+
+func TestPgxTransactionInvalidatesAfterItsCommit(t *testing.T) {
+	url := postgrestest.Start(t).URL()
+	startUsers(t, url)
+	pool := must(pgxpool.New(ctx, url))
+	defer pool.Close()
+	check(inPgxTransaction(ctx, pool, func(inScope context.Context, tx pgx.Tx) error {
+		must(tx.Exec(inScope, updateName, "42", "new"))
+		check(users.Invalidate(inScope, "42"))
+		if user := must(users.Get(ctx, "42")); user.Name != "old" {
+			t.Errorf("another request reads %q before the commit", user.Name)
+		}
+		return nil
+	}))
+	if user := must(users.Get(ctx, "42")); user.Name != "new" {
+		t.Errorf("the user is %q after the commit", user.Name)
 	}
 }
 

@@ -75,9 +75,8 @@ var days = map[string]day{
 type promise int
 
 const (
-	needsNoRepeat     promise = iota // the cache is right even after an error
-	hidesOutage                      // the same, and an outage causes no error
-	repeatAfterOutage                // a cancellation causes no error; the caller repeats the block after an outage
+	needsNoRepeat promise = iota // the cache is right even after an error
+	hidesOutage                  // the same, and an outage causes no error
 	repeatAfterError
 )
 
@@ -103,7 +102,6 @@ type world struct {
 	faults        *nearcachetest.Faults // between both nodes and Redis
 	cancelRequest context.CancelFunc
 	reached       moment
-	ownTimeout    time.Duration        // of a block that ignores the request's cancellation
 	oldRow        atomic.Pointer[User] // what loaders get until a late commit takes effect
 
 	second     *nearcache.Client
@@ -180,8 +178,7 @@ func (w *world) test(r recipe) {
 	if w.outage != never {
 		w.endOutage()
 	}
-	repeats := r.promise == repeatAfterError || r.promise == repeatAfterOutage && w.outage != never
-	if err != nil && repeats {
+	if err != nil && r.promise == repeatAfterError {
 		err = r.run(w.Context())
 		testutil.Check(w, err)
 	}
@@ -198,8 +195,7 @@ func (w *world) test(r recipe) {
 }
 
 func (d day) excusesError(p promise) bool {
-	cancelled := d.cancel != never && p != repeatAfterOutage
-	return cancelled || d.lateCommit || d.outage != never && p != hidesOutage
+	return d.cancel != never || d.lateCommit || d.outage != never && p != hidesOutage
 }
 
 // commit surrounds the first node's commit with the day's faults.
@@ -210,12 +206,7 @@ func (w *world) commit(commit func() error) error {
 	w.reach(beforeCommit)
 	err := commit()
 	w.reach(afterCommit)
-	switch {
-	case w.ownTimeout > 0 && w.lateCommit:
-		time.Sleep(w.ownTimeout)
-		synctest.Wait()
-		return context.DeadlineExceeded
-	case w.ownTimeout == 0 && w.lostReply:
+	if w.lostReply {
 		return context.Canceled
 	}
 	return err

@@ -10,9 +10,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -28,6 +28,7 @@ var (
 	db        *sql.DB
 	orm       *gorm.DB
 	direct    *gorm.DB // meets no fault
+	usersByID *nearcache.Keyed[uint, User]
 	greetings *nearcache.Cache[User]
 	orders    *nearcache.Tagged[[]Order]
 )
@@ -92,6 +93,7 @@ func (w *world) testFullPool(r recipe) {
 // commitAndDelete returns the recipe of a block that leaves a pending deletion to the node.
 func (w *world) commitAndDelete(want string, block func(context.Context) error) recipe {
 	w.openUsers()
+	usersByID = must(nearcache.NewKeyed[uint](users))
 	return recipe{run: block, want: want, promise: hidesOutage}
 }
 
@@ -112,7 +114,7 @@ func frozenHandler(w *world) recipe {
 			commit.Go(w.finishLateCommit)
 		}
 		request, response := httptest.NewRequestWithContext(ctx, "POST", "/?name=new", nil), httptest.NewRecorder()
-		request.SetPathValue("id", id)
+		request.SetPathValue("id", "0"+id) // another spelling of the same row
 		handleRename(response, request)
 
 		succeeded := response.Code == http.StatusNoContent
@@ -193,28 +195,27 @@ func listRemove(w *world) recipe {
 // moveOrders changes both pages of changeList.
 func moveOrders(ctx context.Context, tx *gorm.DB) error {
 	err := tx.Model(&Order{ID: oldName}).Update("customer", "8").Error
-	return errors.Join(err, changed(ctx, Tag{orders, "customer:7"}, Tag{orders, "customer:8"}))
+	return errors.Join(err, orders.InvalidateTag(ctx, "customer:7", "customer:8"))
 }
 
-func changedTags(w *world) recipe {
-	return w.changeList("8 has"+oldName, inWrite(func(tx *gorm.DB) error { return moveOrders(tx.Statement.Context, tx) }))
+func gormTags(w *world) recipe {
+	return w.changeList("8 has"+oldName, func(ctx context.Context) error { return inORM(ctx, moveOrders) })
 }
 
-func nestedTags(w *world) recipe {
-	return w.changeList("8 has"+oldName, inWrite(func(tx *gorm.DB) error {
-		return write(tx.Statement.Context, func(ctx context.Context) error { return moveOrders(ctx, tx) })
-	}))
-}
+func nestedTags(w *world) recipe { return w.changeList("8 has"+oldName, inNestedScope(moveOrders)) }
 
-// inWrite returns a block that runs a transaction inside write.
-func inWrite(transaction func(*gorm.DB) error) func(context.Context) error {
+// inNestedScope returns a block whose inner scope sends before the commit, so the outer scope must send again.
+func inNestedScope(do func(context.Context, *gorm.DB) error) func(context.Context) error {
 	return func(ctx context.Context) error {
-		return write(ctx, func(ctx context.Context) error { return orm.WithContext(ctx).Transaction(transaction) })
+		return inORM(ctx, func(ctx context.Context, tx *gorm.DB) error {
+			_, err := nearcache.DeferInvalidations(ctx, func(ctx context.Context) error { return do(ctx, tx) })
+			return err
+		})
 	}
 }
 
-func sqlTransaction(w *world) recipe {
-	return w.commitAndDelete("new", func(ctx context.Context) error { return renameInTransaction(ctx, id, "new") })
+func hotRow(w *world) recipe {
+	return w.commitAndDelete("new", func(ctx context.Context) error { return renameHotRow(ctx, id, "new") })
 }
 
 func gormSave(w *world) recipe {
@@ -226,14 +227,10 @@ func gormCondition(w *world) recipe {
 	return w.commitAndDelete(oldName+"/7", func(ctx context.Context) error { return moveTeam(ctx, 0, 7) })
 }
 
-// The inner write invalidates before the commit, so the outer write must repeat its key.
-func nestedWrite(w *world) recipe {
-	inner := func(tx *gorm.DB) error {
-		return write(tx.Statement.Context, func(ctx context.Context) error {
-			return errors.Join(tx.Save(&User{ID: 42, Name: "new"}).Error, changed(ctx, userKey(42)))
-		})
-	}
-	return w.commitAndDelete("new", inWrite(inner))
+func nestedSave(w *world) recipe {
+	return w.commitAndDelete("new", inNestedScope(func(ctx context.Context, tx *gorm.DB) error {
+		return errors.Join(tx.Save(&User{ID: 42, Name: "new"}).Error, usersByID.Invalidate(ctx, 42))
+	}))
 }
 
 func erasure(w *world) recipe {
@@ -254,8 +251,7 @@ func computedItem(w *world) recipe {
 	computed := open(w.second, input)
 	w.watch(computed, id)
 	w.invalidate = func(ctx context.Context) error { return errors.Join(input.Delete(ctx, id), computed.Delete(ctx, id)) }
-	w.ownTimeout = 5 * time.Second
-	return recipe{want: "new", promise: repeatAfterOutage, run: func(ctx context.Context) error {
+	return recipe{want: "new", promise: hidesOutage, run: func(ctx context.Context) error {
 		return renameInBoth(ctx, id, "new")
 	}}
 }
