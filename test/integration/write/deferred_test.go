@@ -391,6 +391,21 @@ func TestLostDeferredInvalidationIsLogged(t *testing.T) {
 	})
 }
 
+// Client.Invalidate may get keys from outside the program. The repeat of such a key would stay pending.
+func TestKeyWithoutTagsIsNotRepeated(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		db, client := new(table), Open(t, OptionsFor(StartRedis(t)))
+		config := db.config()
+		config.Name, config.Prefix = "lists", Prefix
+		_, err := nearcache.NewTagged(client, config, func(key string) []string { return []string{key[:4]} })
+		Check(t, err)
+		db.rollBack(t, func(ctx context.Context) error { return client.Invalidate(ctx, Prefix+"k") })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		Check(t, client.WaitPending(ctx))
+	})
+}
+
 func TestNestedScopesEachSend(t *testing.T) {
 	forEachDeferredCall(t, func(t *testing.T, p *deferredPair) {
 		p.commit(t, func(ctx context.Context) error {
