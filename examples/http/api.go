@@ -55,8 +55,8 @@ func (a *api) getAirport(w http.ResponseWriter, r *http.Request) {
 
 // putAirport commits an airport, and then invalidates it on every node.
 //
-// It calls Delete instead of Set. The Sets of two requests could reach Redis in another order than their commits, and
-// the older value would stay. After a Delete, the next read loads the current row.
+// It invalidates instead of calling Set. The Sets of two requests could reach Redis in another order than their
+// commits, and the older value would stay. After an invalidation, the next read loads the current row.
 func (a *api) putAirport(w http.ResponseWriter, r *http.Request) {
 	code, ok := airportCode(w, r)
 	if !ok {
@@ -76,22 +76,21 @@ func (a *api) putAirport(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), 3*time.Second)
 	defer cancel()
-	saveErr := a.database.save(ctx, airport)
-	if errors.Is(saveErr, errNoConnection) {
-		a.fail(w, r, saveErr) // nothing has changed, and an invalidation would add loads to a full pool
-		return
-	}
-	// Any other failed save may have committed, or may still commit. So invalidate, with the context of the save.
-	// If that context has ended, the node repeats the deletion a second later.
-	err := a.airports.Delete(ctx, code)
+	unfinished, err := nearcache.DeferInvalidations(ctx, func(ctx context.Context) error {
+		err := a.database.save(ctx, airport)
+		if errors.Is(err, errNoConnection) {
+			return err // nothing has changed, and an invalidation would add loads to a full pool
+		}
+		// Any other failed save may have committed, or may still commit. So the node repeats the invalidation a second
+		// later. With a transaction, invalidate anywhere before its commit.
+		return errors.Join(err, a.airports.Invalidate(ctx, code))
+	})
 	switch {
-	case saveErr != nil:
-		a.fail(w, r, saveErr)
-	case errors.Is(err, nearcache.ErrPending):
-		// This node retries the invalidation. Until Redis accepts it, other nodes may serve the old airport.
-		writeJSON(w, http.StatusAccepted, airport)
 	case err != nil:
 		a.fail(w, r, err)
+	case unfinished:
+		// This node retries the invalidation. Until Redis accepts it, other nodes may serve the old airport.
+		writeJSON(w, http.StatusAccepted, airport)
 	default:
 		writeJSON(w, http.StatusOK, airport)
 	}
