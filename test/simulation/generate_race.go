@@ -37,6 +37,9 @@ func (s style) race(t *rapid.T) []step {
 	if r.of(r.target.cache).coversLateCommit(invalidate) && oneIn(t, 8) {
 		return r.lateCommit()
 	}
+	if r.defers(step{do: invalidate, cache: r.target.cache}) && oneIn(t, 8) {
+		return r.deferredWrite()
+	}
 	if view := r.of(r.target.cache); r.redis && view.sourced() && view.tagged && oneIn(t, 4) {
 		return r.flapping()
 	}

@@ -30,9 +30,12 @@ func (w *world) changeLate(ctx context.Context, c *call) {
 	err := c.survive(func() error { return w.send(ctx, c) })
 	w.noteRepeat(c)
 	time.Sleep(c.commitsAfter)
-	for _, i := range c.items() {
-		w.commit(c, i.key)
-	}
+	w.commitAll(c)
+	w.endAfterRepeat(c, err)
+}
+
+// endAfterRepeat ends a call with a late commit once the node has repeated its deletion. err is that of the deletion.
+func (w *world) endAfterRepeat(c *call, err error) {
 	w.waitPending(c, err)
 	for wait := w.untilRepeats(c.node); wait > 0; wait = w.untilRepeats(c.node) {
 		time.Sleep(wait)
@@ -77,6 +80,7 @@ func (r race) lateCommit() []step {
 	write := r.aim(step{after: r.age(), do: draw(r.t, r.typicalWrites(r.target.cache)...)}, r.node)
 	write.commitsAfter = draw(r.t, 300*ms, 900*ms, 20*ms)
 	write.thenWait = oneIn(r.t, 2)
+	write.scopes = draw(r.t, 0, 0, 1, 2)
 	refill := r.aim(step{after: 10 * ms, do: getItem}, draw(r.t, r.node, everyNode, r.node+1))
 	steps := append(r.state(), write, refill)
 	if oneIn(r.t, 3) {

@@ -36,6 +36,10 @@ type step struct {
 
 	commitsAfter time.Duration // more than 0: the request of a write is cancelled, and its commit follows the deletion
 
+	scopes    int           // more than 0: the write invalidates before its commit, in so many nested DeferInvalidations
+	openFor   time.Duration // with scopes: the time from the invalidation to the end of the transaction
+	rollsBack bool          // with scopes: the transaction commits nothing
+
 	dataloader    bool // the queries of the loads that this read starts end with its context
 	inTransaction bool // the context of the read has a transaction
 
@@ -185,6 +189,9 @@ func (s step) String() string {
 	add(s.thenRead, "thenRead: %v", true)
 	add(s.thenWait, "thenWait: %v", true)
 	duration("commitsAfter", s.commitsAfter)
+	add(s.scopes != 0, "scopes: %d", s.scopes)
+	duration("openFor", s.openFor)
+	add(s.rollsBack, "rollsBack: %v", true)
 	add(s.dataloader, "dataloader: %v", true)
 	add(s.inTransaction, "inTransaction: %v", true)
 	add(s.repeat != 0, "repeat: %d", s.repeat)

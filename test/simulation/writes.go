@@ -38,14 +38,16 @@ func (w *world) change(ctx context.Context, c *call) {
 	}
 	w.beginCall(c)
 	w.record(func(now moment) { w.planWrites(c, now) })
+	if c.scopes > 0 {
+		w.changeInScope(ctx, c)
+		return
+	}
 	if c.commitsAfter > 0 {
 		w.changeLate(ctx, c)
 		return
 	}
 	if w.sourced() && !w.storesThrough(c.do) {
-		for _, i := range c.items() {
-			w.commit(c, i.key)
-		}
+		w.commitAll(c)
 	}
 	err := c.survive(func() error { return w.send(ctx, c) })
 	if w.tagged && slices.Contains([]action{invalidateKey, forget, invalidatePrefix}, c.do) && w.reopenedSince(c) {
@@ -63,6 +65,12 @@ func (w *world) change(ctx context.Context, c *call) {
 	}
 	w.record(func(now moment) { c.ended, c.err = now, err })
 	w.waitPending(c, err)
+}
+
+func (w *world) commitAll(c *call) {
+	for _, i := range c.items() {
+		w.commit(c, i.key)
+	}
 }
 
 // reopenedSince reports whether a cache of the caller's node was closed at any time since the call began.
@@ -89,6 +97,9 @@ func (w *world) allowedWrite(s step) step {
 	}
 	if !w.coversLateCommit(s.do) {
 		s.commitsAfter = 0
+	}
+	if !w.defers(s) {
+		s.scopes, s.openFor, s.rollsBack = 0, 0, false
 	}
 	return s
 }
