@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
 // features say how the caches of a seed are configured and read, and how its services are built.
@@ -60,6 +61,7 @@ type store[V any] interface {
 // A node makes the stores of one service. The uncached service has no client.
 type node struct {
 	client *nearcache.Client
+	faults *nearcachetest.Faults // between the client and Redis
 	features
 }
 

@@ -55,11 +55,16 @@ var endpoints = map[string]endpoint{
 	"first-checkout":  {handle: (*service).firstCheckout, changes: []string{"checkout"}},
 	"rename-user":     {handle: (*service).renameUser, changes: []string{"user"}, usesGorm: true},
 	"label-device":    {handle: (*service).labelDevice, changes: []string{"device"}},
+
+	"rename-in-savepoint": {handle: (*service).renameInSavepoint, changes: []string{"customer", "orders"}},
+	"preview-rename":      {handle: (*service).previewRename, changes: []string{"customer", "orders"}},
+	"change-order-late":   {handle: (*service).changeOrderLate, changes: []string{"orders"}},
+	"label-in-stall":      {handle: (*service).labelInStall, changes: []string{"device"}},
 }
 
 // A service is one process of the application.
 type service struct {
-	features
+	node
 	db                       *database
 	records                  recordReader
 	dataloaders              *dataloaders // nil without that feature
@@ -72,7 +77,7 @@ type service struct {
 }
 
 func newService(t *testing.T, db *database, n node) *service {
-	s := &service{features: n.features, db: db, records: db.records}
+	s := &service{node: n, db: db, records: db.records}
 	if n.Dataloader {
 		s.dataloaders = newDataloaders(db)
 		s.records = s.dataloaders.records
@@ -165,12 +170,10 @@ func (s *service) renameCustomer(ctx context.Context, r request) (answers, error
 	if err := s.db.saveRecord(ctx, "customer", r.key(), r.text()); err != nil {
 		return nil, err
 	}
-	return nil, afterCommit(ctx, func(ctx context.Context) error {
-		if tagged, ok := s.orders.(*nearcache.Tagged[string]); ok {
-			return errors.Join(s.customers.Delete(ctx, r.key()), tagged.InvalidateTag(ctx, r.tenant))
-		}
-		return errors.Join(s.customers.Delete(ctx, r.key()), s.orders.Delete(ctx, r.key()))
-	})
+	if tagged, ok := s.orders.(*nearcache.Tagged[string]); ok {
+		return nil, errors.Join(s.customers.Delete(ctx, r.key()), tagged.InvalidateTag(ctx, r.tenant))
+	}
+	return nil, errors.Join(s.customers.Delete(ctx, r.key()), s.orders.Delete(ctx, r.key()))
 }
 
 func (s *service) toggleCustomer(ctx context.Context, r request) (answers, error) {
@@ -180,8 +183,7 @@ func (s *service) toggleCustomer(ctx context.Context, r request) (answers, error
 	} else {
 		err = s.db.exec(ctx, "DELETE FROM records WHERE kind = 'customer' AND id = $1", r.id)
 	}
-	invalidate := func(ctx context.Context) error { return s.customers.Delete(ctx, r.key()) }
-	return nil, errors.Join(err, afterCommit(ctx, invalidate))
+	return nil, errors.Join(err, s.customers.Delete(ctx, r.key()))
 }
 
 var orphanText = fmt.Sprintf("the customer of order %d", orphanID)
@@ -248,14 +250,9 @@ func (s *service) checkout(ctx context.Context, r request) (answers, error) {
 func (s *service) cartOrDefault(ctx, readCtx context.Context, key string) (string, error) {
 	cart, err := s.carts.Get(readCtx, key)
 	if errors.Is(err, nearcache.ErrNotFound) {
-		return "empty", s.setCart(ctx, key, "empty")
+		return "empty", s.carts.Set(ctx, key, "empty")
 	}
 	return cart, err
-}
-
-func (s *service) setCart(ctx context.Context, key, cart string) error {
-	defer settle(ctx, s.carts, key)
-	return s.carts.Set(ctx, key, cart)
 }
 
 // firstCheckout asks for a cart that does not exist yet.
@@ -266,7 +263,7 @@ func (s *service) firstCheckout(ctx context.Context, r request) (answers, error)
 }
 
 func (s *service) fillCart(ctx context.Context, r request) (answers, error) {
-	return nil, s.setCart(ctx, r.key(), r.text())
+	return nil, s.carts.Set(ctx, r.key(), r.text())
 }
 
 // String shows what the service's API shows of a user.
@@ -283,7 +280,6 @@ func (s *service) user(ctx context.Context, r request) (answers, error) {
 }
 
 func (s *service) renameUser(ctx context.Context, r request) (answers, error) {
-	defer settle(ctx, s.users, r.key())
 	u, err := s.users.Update(ctx, r.key(), func(current *user, exists bool) (*user, error) {
 		if !exists {
 			return nil, errors.New("no such user")
@@ -328,6 +324,5 @@ func (s *service) labelDevice(ctx context.Context, r request) (answers, error) {
 		return nil, err
 	}
 	err = s.db.exec(ctx, "UPDATE devices SET label = $1 WHERE id = $2", r.text(), r.deviceID())
-	invalidate := func(ctx context.Context) error { return devices.Delete(ctx, r.deviceID()) }
-	return nil, errors.Join(err, afterCommit(ctx, invalidate))
+	return nil, errors.Join(err, devices.Delete(ctx, r.deviceID()))
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
 const (
@@ -39,15 +40,17 @@ func TestSameAnswers(t *testing.T) {
 
 			c := clients{http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 16}}, start: time.Now()}
 			defer c.http.CloseIdleConnections()
-			c.uncached = framework.serve(t, newService(t, uncachedDB, node{features: features}))
+			c.uncached = framework.serve(t, newService(t, uncachedDB, node{faults: nearcachetest.NewFaults(t), features: features}))
 			var fleet []*nearcache.Client
 			var services []*service
 			for id := range nodes {
 				if features.KeyTracking && id > 0 {
 					options.Tracking = nearcache.RequireKeyTracking
 				}
+				faults := nearcachetest.NewFaults(t)
+				options.Redis.DialCtxFn = faults.Dial
 				client := harness.Open(t, options)
-				s := newService(t, cachedDB, node{client, features})
+				s := newService(t, cachedDB, node{client, faults, features})
 				fleet, services = append(fleet, client), append(services, s)
 				c.cached = append(c.cached, framework.serve(t, s))
 			}

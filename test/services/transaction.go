@@ -1,11 +1,19 @@
 package services
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"io"
+	"sync"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"gorm.io/gorm"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/repeat"
+	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
 // withPgxTransaction runs a handler with a transaction in its context. It reuses one that is there already.
@@ -30,46 +38,111 @@ func withGormTransaction(next handler) handler {
 	}
 }
 
-// An invalidation tells the caches of a write.
-type invalidation func(context.Context) error
-
-type invalidationsKey struct{}
-
 // withRequestTransaction is the middleware that runs a whole request in one transaction of the endpoint's driver.
-// It runs the request's invalidations after the commit or the rollback.
+// The request's invalidations follow the commit or the rollback.
 func withRequestTransaction(e endpoint) handler {
 	next := withPgxTransaction(e.handle)
 	if e.usesGorm {
 		next = withGormTransaction(e.handle)
 	}
-	return func(s *service, ctx context.Context, r request) (answers, error) {
-		var invalidations []invalidation
-		result, err := next(s, context.WithValue(ctx, invalidationsKey{}, &invalidations), r)
-		for _, invalidate := range invalidations {
-			err = errors.Join(err, invalidate(ctx))
-		}
+	return func(s *service, ctx context.Context, r request) (result answers, err error) {
+		_, err = nearcache.DeferInvalidations(ctx, func(ctx context.Context) error {
+			result, err = next(s, ctx, r)
+			return err
+		})
 		return result, err
 	}
 }
 
-// postpone leaves an invalidation to the end of the request's transaction. It reports false if there is none.
-func postpone(ctx context.Context, invalidate invalidation) bool {
-	invalidations, ok := ctx.Value(invalidationsKey{}).(*[]invalidation)
-	if ok {
-		*invalidations = append(*invalidations, invalidate)
-	}
-	return ok
+// inScope runs do in DeferInvalidations, and in a transaction of pgx. Inside another transaction it sets a savepoint.
+func (s *service) inScope(ctx context.Context, do func(context.Context) error) error {
+	_, err := nearcache.DeferInvalidations(ctx, func(ctx context.Context) error {
+		return s.db.withPgx(ctx, func(tx pgx.Tx) error {
+			return pgx.BeginFunc(forDriver(ctx), tx, func(savepoint pgx.Tx) error {
+				return do(context.WithValue(ctx, pgxKey{}, savepoint))
+			})
+		})
+	})
+	return err
 }
 
-// afterCommit runs an invalidation once the request's writes are committed. Without a transaction, they already are.
-func afterCommit(ctx context.Context, invalidate invalidation) error {
-	if postpone(ctx, invalidate) {
+// renameInSavepoint has a nested scope, which sends its invalidations before the commit.
+func (s *service) renameInSavepoint(ctx context.Context, r request) (answers, error) {
+	return nil, s.inScope(ctx, func(ctx context.Context) error {
+		return s.inScope(ctx, func(ctx context.Context) error {
+			_, err := s.renameCustomer(ctx, r)
+			return err
+		})
+	})
+}
+
+var errRolledBack = errors.New("the transaction is rolled back")
+
+// previewRename shows a customer's new name, and rolls back. No other request may ever see that name.
+func (s *service) previewRename(ctx context.Context, r request) (answers, error) {
+	var name string
+	err := s.inScope(ctx, func(ctx context.Context) (err error) {
+		if _, err = s.renameCustomer(ctx, r); err != nil {
+			return err
+		}
+		if s.Dataloader { // its queries use the pool, so they lack the change
+			return errRolledBack
+		}
+		name, err = s.customers.Get(ctx, r.key())
+		return cmp.Or(err, errRolledBack)
+	})
+	if errors.Is(err, errRolledBack) {
+		err = nil
+	}
+	return answer("preview", r.id, name, err)
+}
+
+// changeOrderLate has a commit that reports an error, and takes effect after a reader has cached the old order again.
+// It shows the order after the second deletion.
+func (s *service) changeOrderLate(ctx context.Context, r request) (answers, error) {
+	keys, failed := []string{r.key()}, time.Now()
+	_, _ = nearcache.DeferInvalidations(ctx, func(ctx context.Context) error { // the error is the one below
+		return errors.Join(s.orders.Invalidate(ctx, keys...), io.ErrUnexpectedEOF)
+	})
+	if _, err := s.orders.GetMany(ctx, keys); err != nil {
+		return nil, err
+	}
+	err := s.db.saveRecord(ctx, "order", r.key(), r.text())
+	if time.Since(failed) >= repeat.Delay { // a busy machine has delayed the commit beyond what the node covers
+		err = errors.Join(err, s.orders.Invalidate(ctx, keys...))
+	}
+	if err = errors.Join(err, s.waitPending(ctx)); err != nil {
+		return nil, err
+	}
+	orders, err := s.orders.GetMany(ctx, keys, nearcache.Fresh())
+	return answer("late order", r.id, orders[r.key()], err)
+}
+
+// labelInStall commits while Redis does not answer this node, and gives up just before Redis is back.
+func (s *service) labelInStall(ctx context.Context, r request) (answers, error) {
+	const patience = 20 * time.Millisecond
+	limited, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	var stall sync.WaitGroup
+	defer stall.Wait()
+	_, err := nearcache.DeferInvalidations(limited, func(ctx context.Context) error {
+		_, err := withPgxTransaction((*service).labelDevice)(s, ctx, r)
+		s.faults.Stall(nearcachetest.Data, nearcachetest.ToServer)
+		stall.Go(func() {
+			time.Sleep(patience)
+			cancel()
+			time.Sleep(patience)
+			s.faults.Resume(nearcachetest.Data, nearcachetest.ToServer)
+		})
+		return err
+	})
+	return nil, errors.Join(err, s.waitPending(ctx))
+}
+
+// waitPending waits for the node's invalidations. The uncached service has none.
+func (s *service) waitPending(ctx context.Context) error {
+	if s.client == nil {
 		return nil
 	}
-	return invalidate(ctx)
-}
-
-// settle follows a write through Config.Store. The cache cannot see a commit, so a transaction must invalidate the key.
-func settle[V any](ctx context.Context, cache store[V], key string) {
-	postpone(ctx, func(ctx context.Context) error { return cache.Invalidate(ctx, key) })
+	return s.client.WaitPending(forDriver(ctx))
 }
