@@ -45,6 +45,7 @@ var suites = []suite{
 	{"service", guideService},
 	{"hit", figures(hits)},
 	{"features", figures(features)},
+	{"scopes", figures(scopes)},
 	{"derived", figures(derivedHits)},
 	{"mirror", figures(mirrors)},
 	{"miss", figures(misses)},
