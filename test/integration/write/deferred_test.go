@@ -382,7 +382,8 @@ func TestLostDeferredInvalidationIsLogged(t *testing.T) {
 		if !unfinished || err != nil {
 			t.Errorf("DeferInvalidations returned %v, %v", unfinished, err)
 		}
-		if _, stored := Stored(t, server, Prefix+"users:secret"); stored || client.Health().Undelivered.Keys != 0 {
+		pending := client.Health().Undelivered.Keys // first, because a round trip would let the node catch up
+		if _, stored := Stored(t, server, Prefix+"users:secret"); stored || pending != 0 {
 			t.Error("the batch after the lost one was not awaited")
 		}
 		if log := logs.String(); !strings.Contains(log, "DeferInvalidations is lost") || strings.Contains(log, "secret") {
