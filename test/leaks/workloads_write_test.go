@@ -114,7 +114,7 @@ func mirrors(staleLimit time.Duration) func(*world) call {
 		})
 		Check(w.t, err)
 		watch := func(ctx context.Context) {
-			for range m.Watch(ctx) {
+			for range m.Watch(ctx) { //nolint:errcheck // the conditions make a watch fail, and it must go on
 			}
 		}
 		w.tasks.Go(func() { watch(w.running) })
