@@ -26,6 +26,7 @@ var writeWorkloads = []workload{
 	writing("relay", relayedChanges),
 	writing("mirror", mirrors(0)).using(redis | tracking | items),
 	writing("mirror_StaleLimit", mirrors(time.Hour)).using(redis | tracking | items),
+	writing("deferred", deferredInvalidations),
 }
 
 // writing returns a workload that fails without any of its servers.
@@ -37,6 +38,22 @@ func deletions(w *world) call {
 	c := w.newCache(w.newNode(onRedis), "items", config{})
 	return func(ctx context.Context, i int) error {
 		return errors.Join(c.Delete(ctx, hotKey(i)), readHotKey(ctx, c, i))
+	}
+}
+
+// deferredInvalidations runs transactions that read a changed and an unchanged item. Every fourth one rolls back.
+func deferredInvalidations(w *world) call {
+	c := w.newCache(w.newNode(onRedis), "items", config{})
+	errRollback := errors.New("rollback")
+	return func(ctx context.Context, i int) (err error) {
+		_, _ = nearcache.DeferInvalidations(ctx, func(ctx context.Context) error {
+			err = errors.Join(c.Invalidate(ctx, hotKey(i)), readHotKey(ctx, c, i), readHotKey(ctx, c, i+1))
+			if i%4 == 0 {
+				return errRollback
+			}
+			return err
+		})
+		return err
 	}
 }
 
@@ -114,7 +131,7 @@ func mirrors(staleLimit time.Duration) func(*world) call {
 		})
 		Check(w.t, err)
 		watch := func(ctx context.Context) {
-			for range m.Watch(ctx) { //nolint:errcheck // the conditions make a watch fail, and it must go on
+			for range m.Watch(ctx) { //nolint:errcheck // the loop only keeps the watch busy
 			}
 		}
 		w.tasks.Go(func() { watch(w.running) })
