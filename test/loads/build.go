@@ -87,7 +87,9 @@ func (w *workshop) guideAlwaysInvalidates(name string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	arguments := []string{"-C", w.root, "grep", "--quiet", "--fixed-strings", "db.Conn(ctx)"}
+	arguments := []string{"-C", w.root, "grep", "--quiet", "--fixed-strings"}
+	// With either of these, a write that gets no connection returns before it invalidates.
+	arguments = append(arguments, "-e", "db.Conn(ctx)", "-e", "nearcache.DeferInvalidations(")
 	if id != workingTree && isRelease(id) {
 		arguments = append(arguments, id)
 	}
