@@ -35,6 +35,9 @@ var regressions = map[string]pace{
 	// A hedged load kept the delayed flights of its batch alive, and those kept earlier hedged loads alive.
 	"hasty_feed/redis_slow":    {gap: 25 * time.Millisecond},
 	"hasty_GetMany/redis_slow": {gap: 15 * time.Millisecond},
+
+	// Flights whose callers had left waited for one load after the other.
+	"RequestScoped/db_hangs": {},
 }
 
 // slowToSettle are the pairs whose waiting loads pile up for longer than defaultPeriod. Their number then stays level.

@@ -15,6 +15,7 @@ import (
 //   - The context has ended.
 //   - Another load has just produced a result that is recent enough for all the flight's readers.
 //   - The flight may belong to a load cycle: see endIfOuterLeft.
+//   - The flight has outlived the caller that its loader needs: see endIfTooLate.
 func (e *executor) skipLoad(ctx context.Context, f *flight) bool {
 	if !e.plan.strategy.shared() && f.Ended() {
 		e.cleanUp(f)
@@ -34,7 +35,7 @@ func (e *executor) skipLoad(ctx context.Context, f *flight) bool {
 		e.end(f, outcome{err: err})
 		return true
 	}
-	return e.plan.strategy.shared() && (e.takeShared(f) || e.endWithL1Only(f) || e.endIfOuterLeft(f))
+	return e.plan.strategy.shared() && (e.takeShared(f) || e.endWithL1Only(f) || e.endIfOuterLeft(f) || e.endIfTooLate(f))
 }
 
 // endIfOuterLeft ends the flight of a loader's read, if that read has returned while the flight waited for another
@@ -45,6 +46,19 @@ func (e *executor) skipLoad(ctx context.Context, f *flight) bool {
 //  3. The waiting flight finds the key empty, and calls the loader of A.
 func (e *executor) endIfOuterLeft(f *flight) (ended bool) {
 	return e.plan.Nested && f.waited && e.caller.left.Load() && e.end(f, outcome{err: errDropped})
+}
+
+// endIfTooLate ends a flight that has waited for a load in vain, and can no longer call its own loader, as with
+// RequestScoped after its leader has returned. Other readers of the flight retry, as they would after its attempt to
+// load. Otherwise such flights could pile up while the database hangs:
+//
+//  1. A load ends without a result, and the flights that have waited for it wake.
+//  2. The flight of a reader that still waits gets the claim, so the others wait again.
+//  3. That reader leaves too, and its load ends without a result.
+func (e *executor) endIfTooLate(f *flight) (ended bool) {
+	waitedInVain := f.awaitedResult() != nil
+	callerLeft := e.plan.origin == nil && e.caller.left.Load()
+	return waitedInVain && callerLeft && e.borrow().TooLate() && e.end(f, outcome{err: errDropped})
 }
 
 // needsReader reports whether a flight's load may start only for a reader. That is so if Redis could not store the
