@@ -37,7 +37,7 @@ var regressions = map[string]pace{
 	"hasty_GetMany/redis_slow": {gap: 15 * time.Millisecond},
 
 	// Flights whose callers had left waited for one load after the other.
-	"RequestScoped/db_hangs": {},
+	"RequestScoped/db_hangs": {period: 18 * time.Second},
 }
 
 // slowToSettle are the pairs whose waiting loads pile up for longer than defaultPeriod. Their number then stays level.
