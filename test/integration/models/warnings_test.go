@@ -110,3 +110,58 @@ func TestHiddenColumnIsLoggedUnlessTheCodecIsExplicit(t *testing.T) {
 		}
 	}
 }
+
+// These types have the shape of generated protobuf messages.
+type (
+	openSetting struct {
+		Value interface{ isValue() } `protobuf_oneof:"value"`
+	}
+	opaqueSetting struct {
+		xxx_hidden_Value interface{ isValue() } `protobuf_oneof:"value"` //nolint:revive,unused // as generated
+	}
+)
+
+// oneofWarnings counts the warnings about VersionOf when a cache with that version and a loader is made. change may
+// alter the config first.
+func oneofWarnings[V any](t *testing.T, tagged bool, change func(*nearcache.Config[V])) (count int) {
+	config := nearcache.Config[V]{
+		Version: nearcache.VersionOf[V](),
+		Load:    func(context.Context, string) (value V, err error) { return value, nil },
+		Codec: nearcache.Codec[V]{
+			Encode: func(V) ([]byte, error) { return nil, nil },
+			Decode: func([]byte) (value V, err error) { return value, nil },
+		},
+	}
+	if change != nil {
+		change(&config)
+	}
+	virtualtime.Test(t, func(t *testing.T) {
+		var logs Logs
+		client := nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{Prefixes: []string{Prefix}, Logger: logs.Logger()})
+		if tagged {
+			NewTagged(t, client, config)
+		} else {
+			NewCache(t, client, config)
+		}
+		count = strings.Count(logs.String(), "VersionOf cannot see")
+	})
+	return count
+}
+
+func TestOneofUnderVersionOfIsLogged(t *testing.T) {
+	type config = nearcache.Config[*openSetting]
+	for name, test := range map[string]struct{ got, want int }{
+		"a oneof":           {oneofWarnings[*openSetting](t, false, nil), 1},
+		"with tags":         {oneofWarnings[*openSetting](t, true, nil), 1},
+		"nested and opaque": {oneofWarnings[map[string][]*opaqueSetting](t, false, nil), 1},
+		"another interface": {oneofWarnings[struct{ Extra any }](t, false, nil), 0},
+		"with a suffix":     {oneofWarnings(t, false, func(c *config) { c.Version += "/1" }), 0},
+		"a version by hand": {oneofWarnings(t, false, func(c *config) { c.Version = "release-0042" }), 0},
+		// A new version would lose the only copy.
+		"without a loader": {oneofWarnings(t, false, func(c *config) { c.Load = nil }), 0},
+	} {
+		if test.got != test.want {
+			t.Errorf("%s: %d warnings, want %d", name, test.got, test.want)
+		}
+	}
+}
