@@ -9,7 +9,9 @@ import (
 	"testing"
 )
 
-func TestBadDays(t *testing.T) { testBadDays(t, "folder_test.go", "runDays", onFiles) }
+func TestBadDays(t *testing.T) {
+	testBadDays(t, "folder_test.go", "runDays", onFiles, declaration(t, "docs/lists.md", "func newTenantUsers("))
+}
 
 // scripts/test-full leaves this test to the nightly run, because of its name.
 func TestBadDaysOnDatabases(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 func TestGuide(t *testing.T) {
 	testPages(t, "guide", "guide_test.go", "guide_postgres_test.go", "hotkey_test.go", "loaders_test.go",
-		"messages_test.go", "recipes_test.go", "stalls_test.go")
+		"messages_test.go", "recipes_test.go", "stalls_test.go", "values_test.go")
 }
 
 func TestAdopting(t *testing.T) { testPages(t, "adopting", "adopting_test.go") }

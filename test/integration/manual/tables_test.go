@@ -57,6 +57,21 @@ func sameNames(t *testing.T, page string, documented map[string]string, actual [
 	}
 }
 
+// listedVersions returns the versions in a table of products, by their names in scripts/matrix. That script calls each
+// product's last version "newest".
+func listedVersions(table string) map[string]string {
+	names := make(map[string]string)
+	for _, row := range matches(`(?m)^\| (\w+ \| [\d., ]+) \|$`, table) {
+		product, list, _ := strings.Cut(strings.ToLower(row), " | ")
+		versions := strings.Split(list, ", ")
+		versions[len(versions)-1] = "newest"
+		for _, version := range versions {
+			names[product+"-"+version] = row
+		}
+	}
+	return names
+}
+
 func TestVersionTable(t *testing.T) {
 	t.Parallel()
 	versions := section(t, "docs/operations.md", "Versions")
@@ -66,7 +81,7 @@ func TestVersionTable(t *testing.T) {
 	output, err := list.Output()
 	check(t, err)
 	tested := strings.Fields(string(output))
-	sameNames(t, "docs/operations.md", entries(versions), tested)
+	sameNames(t, "docs/operations.md", listedVersions(versions), tested)
 
 	oldest := strings.TrimPrefix(tested[0], "redis-")
 	product := productFiles(t)

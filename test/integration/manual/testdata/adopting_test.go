@@ -18,6 +18,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 const (
@@ -312,4 +313,24 @@ func TestSubscribersThatInvalidateMultiplyLoads(t *testing.T) {
 			t.Errorf("one write caused %d loads, want over 100", f.loads.Load())
 		}
 	})
+}
+
+func TestRedisIsOptional(t *testing.T) {
+	for url, wantShared := range map[string]bool{"": false, "redis://" + redistest.Start(t, redistest.Config{}).Addr(): true} {
+		node := func() *nearcache.Cache[User] {
+			client, err := openWithOptionalRedis(t.Context(), url)
+			harness.Check(t, err)
+			t.Cleanup(func() { harness.CloseNode(t, client) })
+			users, err := nearcache.New(client, nearcache.Config[User]{Name: "users", Prefix: "user:"})
+			harness.Check(t, err)
+			return users
+		}
+		harness.Check(t, node().Set(t.Context(), userID, User{"Ada"}))
+		if _, err := node().Get(t.Context(), userID); (err == nil) != wantShared {
+			t.Errorf("with the URL %q, another client gets the error %v", url, err)
+		}
+	}
+	if _, err := openWithOptionalRedis(t.Context(), "no URL"); err == nil {
+		t.Error("a wrong URL selects the embedded store")
+	}
 }

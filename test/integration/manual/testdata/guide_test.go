@@ -6,10 +6,12 @@ import (
 	"database/sql"
 	"errors"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -67,6 +69,14 @@ func TestNewAcceptsEachPagesSettings(t *testing.T) {
 				t.Error(err)
 			}
 		})
+	}
+}
+
+func TestNewAcceptsAllSettingsTogether(t *testing.T) {
+	configure(t, slices.Collect(maps.Keys(settings))...)
+	client = newTestClient(t)
+	if _, err := newUsers(); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -6,9 +6,12 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"maps"
+	"slices"
 	"testing"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
 func TestTypedKeys(t *testing.T) {
@@ -19,6 +22,25 @@ func TestTypedKeys(t *testing.T) {
 	if found := must(typed.GetMany(ctx, []UserID{key})); found[key].Name != "acme" {
 		t.Errorf("GetMany returns %v", found)
 	}
+}
+
+func TestSecondKeyFollowsARename(t *testing.T) {
+	configure(t, slices.Collect(maps.Keys(settings))...)
+	client = nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{Prefixes: []string{"user:", "email:"}})
+	var ids source[string]
+	var rows source[User]
+	config.Load = rows.load
+	users = must(newUsers())
+	idsByEmail = must(nearcache.New(client, nearcache.Config[string]{Name: "emails", Prefix: "email:", Load: ids.load}))
+	ids.set("42", nil)
+	for _, name := range []string{"Ada", "Grace"} {
+		rows.set(User{Name: name}, nil)
+		check(users.Invalidate(ctx, "42"))
+		if user := must(userByEmail(ctx, "ada@example.com")); user.Name != name {
+			t.Errorf("the name is %q, want %q", user.Name, name)
+		}
+	}
+	ids.wantCalls(t, 1)
 }
 
 func TestUncommittedRowIsNotCached(t *testing.T) {

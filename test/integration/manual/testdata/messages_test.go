@@ -4,6 +4,7 @@ package main
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -35,12 +36,17 @@ func TestAnnouncementReloadsSettings(t *testing.T) {
 	}
 }
 
-func TestRequestGetsTheOtherNodesReply(t *testing.T) {
+func TestRequestGetsEveryNodesReply(t *testing.T) {
 	a, b := twoBuses(t)
+	versions := func() (payloads []string) {
+		for _, reply := range must(askVersions(ctx, a)).Messages {
+			payloads = append(payloads, string(reply.Payload))
+		}
+		slices.Sort(payloads)
+		return payloads
+	}
 	check(serveVersion(ctx, a, "v1"))
+	testutil.Eventually(t, "a lone node has replied to itself", func() bool { return slices.Equal(versions(), []string{"v1"}) })
 	check(serveVersion(ctx, b, "v2"))
-	testutil.Eventually(t, "the reply has arrived", func() bool {
-		replies := must(askVersions(ctx, a)).Messages
-		return len(replies) == 1 && string(replies[0].Payload) == "v2"
-	})
+	testutil.Eventually(t, "both nodes have replied", func() bool { return slices.Equal(versions(), []string{"v1", "v2"}) })
 }

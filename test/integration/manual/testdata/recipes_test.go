@@ -3,9 +3,12 @@ package main
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -236,11 +239,39 @@ func TestInvalidateAllWithoutTagsSurvivesAnOutage(t *testing.T) {
 	})
 }
 
-func TestHiddenColumnSurvivesTheCodec(t *testing.T) {
-	client = nearcachetest.NewClient(t, nearcache.Options{})
-	config := repositoryConfig
-	config.Load = func(context.Context, string) (Repository, error) { return Repository{Archived: true}, nil }
-	if !must(must(nearcache.New(client, config)).Get(ctx, "1")).Archived {
-		t.Error("an archived repository reads as active")
+// The page's cache must work beside whatever the reader has pasted into the guide's config.
+func TestTenantsLoadByTypedKeys(t *testing.T) {
+	configure(t, slices.Collect(maps.Keys(settings))...)
+	client = newTestClient(t)
+	name := "Ada"
+	tagged := must(newTenantUsers(func(_ context.Context, id UserID) (User, error) {
+		if id != (UserID{"acme", 42}) {
+			return User{}, sql.ErrNoRows
+		}
+		return User{Name: name}, nil
+	}))
+	users := must(nearcache.NewKeyed[UserID](tagged))
+	must(users.Get(ctx, UserID{"acme", 42}))
+	name = "Grace"
+	check(tagged.InvalidateTag(ctx, "tenant:acme"))
+	if user := must(users.Get(ctx, UserID{"acme", 42})); user.Name != name {
+		t.Errorf("after InvalidateTag, the name is %q", user.Name)
+	}
+	if _, err := users.Get(ctx, UserID{"other", 42}); !errors.Is(err, nearcache.ErrNotFound) {
+		t.Errorf("another tenant gets the error %v", err)
+	}
+}
+
+// docs/binlog.md says so for the rows that a cascade deletes.
+func TestRedisKeyOfATagInvalidatesItsItems(t *testing.T) {
+	client = newTestClient(t)
+	var pages source[[]Order]
+	orders = must(newOrders(pages.load))
+	pages.set([]Order{{"1"}}, nil)
+	must(orders.Get(ctx, "7:1"))
+	pages.set(nil, nil)
+	check(client.Invalidate(ctx, "user:7", "orders:tag:customer:7"))
+	if page := must(orders.Get(ctx, "7:1")); len(page) != 0 {
+		t.Errorf("the page still has %v", page)
 	}
 }

@@ -264,8 +264,15 @@ func (w *world) describe(user User, err error) string {
 	return user.Name
 }
 
-// openUsers opens a cache with config on both nodes, and returns that of the second.
+// openUsers opens a cache with config on both nodes, and returns that of the second. A reader may have pasted the
+// settings for write-through, so a block that only invalidates must not call Remove.
 func (w *world) openUsers() *nearcache.Cache[User] {
+	if config.Remove == nil {
+		config.Remove = func(context.Context, string) error {
+			w.Error("the block deletes the row of a write-through cache: call Invalidate instead of Delete")
+			return nil
+		}
+	}
 	users = must(nearcache.New(client, config))
 	second := must(nearcache.New(w.second, config))
 	w.watch(second, id)

@@ -31,7 +31,7 @@ var (
 	publishKey func(ctx context.Context, id string) error
 )
 
-func tenantTags(string) []string { return []string{"tenant:acme"} }
+func loadTenantUser(ctx context.Context, _ UserID) (User, error) { return queryUser(ctx, id) }
 
 func userFile() string { return filepath.Join(database.Folder, id+".txt") }
 

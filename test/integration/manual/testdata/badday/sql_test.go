@@ -250,7 +250,9 @@ func computedItem(w *world) recipe {
 	greetings = open(client, users)
 	computed := open(w.second, input)
 	w.watch(computed, id)
-	w.invalidate = func(ctx context.Context) error { return errors.Join(input.Delete(ctx, id), computed.Delete(ctx, id)) }
+	w.invalidate = func(ctx context.Context) error {
+		return errors.Join(input.Invalidate(ctx, id), computed.Invalidate(ctx, id))
+	}
 	return recipe{want: "new", promise: hidesOutage, run: func(ctx context.Context) error {
 		return renameInBoth(ctx, id, "new")
 	}}
