@@ -22,9 +22,8 @@ func (p *Pipeline) HashJoined(head []byte, tail string) localcache.Key {
 }
 
 // Cached returns the record of the key head+tail if L1 holds a value within the read's bound. Otherwise it returns nil,
-// and the caller must read the key. Only that read counts as a miss.
-func (p *Pipeline) Cached(ctx context.Context, head, tail string, q Query) *Record {
-	var hash localcache.Key
+// and the caller must read the key. Only that read counts as a miss. hash is the key's hash in L1.
+func (p *Pipeline) Cached(ctx context.Context, head, tail string, q Query) (found *Record, hash localcache.Key) {
 	if head == "" {
 		hash = p.View.Key(tail)
 	} else {
@@ -33,10 +32,10 @@ func (p *Pipeline) Cached(ctx context.Context, head, tail string, q Query) *Reco
 	found, result := p.View.Get(hash, q.Began, q.NotBefore)
 	if !IsHit(found, result) {
 		p.Counts.LookedBefore.Add(1)
-		return nil
+		return nil, hash
 	}
 	if p.NeedsHooks(q, found) {
 		p.AfterHit(ctx, Lookup{head + tail, hash, found, result}, q, nil)
 	}
-	return found
+	return found, hash
 }

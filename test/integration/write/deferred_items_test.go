@@ -166,6 +166,22 @@ func TestStoreAndRemoveInAScope(t *testing.T) {
 	})
 }
 
+// L1 holds no generation yet, so the read cannot take the slots of its tags from their lookups.
+func TestFirstReadUnderAChangedTagCachesNothing(t *testing.T) {
+	RunVirtual(t, "rollback", func(t *testing.T) {
+		db := new(table)
+		cache := NewTagged(t, Open(t, OptionsFor(StartRedis(t))), db.config())
+		db.rollBack(t, func(ctx context.Context) error {
+			Check(t, errors.Join(db.store(ctx, lateKey, "uncommitted"), cache.InvalidateTag(ctx, lateTag)))
+			wantRow(ctx, t, cache, lateKey, "uncommitted")
+			if value, err := cache.Get(t.Context(), lateKey, nearcache.NoLoad()); !errors.Is(err, nearcache.ErrNotCached) {
+				t.Errorf("another request has found %q, %v", value, err)
+			}
+			return nil
+		})
+	})
+}
+
 // The first transaction leaves a pending deletion, which a usual read of the item would try to send.
 func TestChangedItemWithAPendingDeletionWaitsForNoRedis(t *testing.T) {
 	for _, isTagged := range []bool{false, true} {
