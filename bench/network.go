@@ -13,6 +13,9 @@ import (
 // delay in both directions. A proxy would take CPU time from the contenders.
 type network struct {
 	delay atomic.Int64 // a time.Duration; it may change at any time
+
+	writes atomic.Int64
+	timers atomic.Int64 // that have fired; each starts a goroutine
 }
 
 func (n *network) dial(ctx context.Context, kind, address string) (net.Conn, error) {
@@ -34,6 +37,7 @@ type delayedConn struct {
 func (c *delayedConn) Write(data []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.network.writes.Add(1)
 	delay := time.Duration(c.network.delay.Load())
 	if delay == 0 && len(c.pending) == 0 {
 		return c.Conn.Write(data)
@@ -44,6 +48,7 @@ func (c *delayedConn) Write(data []byte) (int, error) {
 }
 
 func (c *delayedConn) deliver() {
+	c.network.timers.Add(1)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if _, err := c.Conn.Write(c.pending[0]); err != nil {

@@ -15,7 +15,7 @@ import (
 const readsVariable = "NEARCACHE_BENCH_READS"
 
 // serveTurns is the main function of a process that takes turns with another build. scripts/bench-against copies this
-// file, shop*.go, writes_process.go and process.go into older commits.
+// file into older commits, with the other files that it names. They may use only what those commits have.
 func serveTurns(ctx context.Context) error {
 	if library := os.Getenv(shopVariable); library != "" {
 		return serveShop(ctx, library)

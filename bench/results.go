@@ -15,8 +15,13 @@ const resultsIntro = `# Benchmark results
 
 ` + "`make bench`" + ` writes this page, so do not edit it. [README.md](README.md) describes the workloads.
 Client and server share one machine. × is a ratio of times unless the row says otherwise, and "a to b" gives both sides.
+"m (a–b)" is the median of the contenders' turns, with its quartiles. A ratio in that form, and the column "nearcache ÷ this", compare turn by turn.
 A *floor* is the measured minimum cost of any client-side cache.
 *go-redis/cache* is a separate library, not the cache that is built into go-redis.
+
+The [*bare protocol*](README.md#the-bare-protocol) sends the least that a near cache on Redis can: a commit takes one DEL, one lease, one store, and one GET on each other node.
+No real cache reaches that row. Its nodes share memory, so they get every invalidation for free, and never have to ask whether a load has ended.
+It also encodes nothing, sends no values, tracks no TTL, limits no memory and survives no fault.
 `
 
 // results are the sections of the results page, by suite.

@@ -17,7 +17,8 @@ import (
 var (
 	cellsFlag = flag.String("cells", "",
 		"scale: the workloads, fleet sizes and strategies to run, such as B,100,keys,aside; also prints Redis's commandstats\n"+
-			"service: the parts and libraries, such as steady,cold,nearcache,aside,plain,aside-goccy\n"+
+			"service: the parts and libraries, such as steady,cold,nearcache,aside,plain,aside-goccy,bare\n"+
+			"writes: bare compares only with the bare protocol, on loopback and as the service\n"+
 			"build: the contenders and numbers of types, such as cache,sturdyc,1,5")
 	baselineFlag = flag.String("baseline", "",
 		"bus, scale, service, writes: other builds of this program, separated by commas, to compare nearcache with")

@@ -17,10 +17,14 @@ import (
 
 var profilesFlag = flag.String("profiles", "", "bus, service: a directory for the CPU profile of each round")
 
-// A steadyScenario is a share of writes, and nearcache's target as a multiple of rueidisaside's requests a second.
-type steadyScenario struct{ writes, lead float64 }
+// A steadyScenario is a share of writes, and nearcache's targets.
+type steadyScenario struct {
+	writes float64
+	lead   float64 // over rueidisaside's requests a second
+	share  float64 // of the bare protocol's; 0 is none
+}
 
-var steadyScenarios = []steadyScenario{{0.001, 20}, {0.01, 5}}
+var steadyScenarios = []steadyScenario{{0.001, 20, 0}, {0.01, 5, 0.6}}
 
 func (s steadyScenario) String() string { return fmt.Sprintf("%g %% writes", 100*s.writes) }
 
@@ -55,6 +59,8 @@ func (c shopCell) start() (*shopProcess, error) {
 }
 
 func (c shopCell) isNearcache() bool { return c.id == shopLibraries[0].id }
+
+func (c shopCell) startsCold() bool { return !c.fastJSON && c.id != bareID }
 
 // once runs one turn in a new process.
 func (c shopCell) once(turn shopTurn) (shopResult, error) {
@@ -101,7 +107,7 @@ func guideService(_ context.Context, _ *redistest.Server, rounds int) (r report,
 		}
 	}
 	if slices.Contains(parts, "cold") {
-		err = runCold(&r, lists.Filter(cells, func(c shopCell) bool { return !c.fastJSON }), rounds)
+		err = runCold(&r, lists.Filter(cells, shopCell.startsCold), rounds)
 	}
 	return r, err
 }
@@ -148,7 +154,8 @@ func runSteady(r *report, cells []shopCell, rounds int) (err error) {
 	for _, s := range steadyScenarios {
 		results := make([]shopResults, len(cells))
 		for round := range 1 + rounds {
-			for i, c := range cells {
+			for _, i := range turnOrder(len(cells), round) {
+				c := cells[i]
 				turn := shopTurn{Writes: s.writes, Profile: c.profile(fmt.Sprint("steady_", s.writes), round)}
 				result, err := processes[i].round(turn)
 				if err != nil {

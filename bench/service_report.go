@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -14,8 +15,6 @@ var serviceIntro = fmt.Sprintf("Redis is %v away, and a value has 2 KB of JSON, 
 
 // shopResults are the rounds of one cell in one scenario.
 type shopResults []shopResult
-
-func (all shopResults) rate() float64 { return median(lists.Map(all, shopResult.rate)) }
 
 // summary has the sums of the counts, the medians of the latencies, and the longest warm-up.
 func (all shopResults) summary() (sum shopResult) {
@@ -45,21 +44,27 @@ func (s steadyScenario) addTo(r *report, cells []shopCell, results []shopResults
 		s.String(), "requests/s", "nearcache ÷ this", "p50", "p99",
 		"commands/1,000 requests", "queries/write", "allocations/request",
 	}}
-	own := results[0].rate()
+	entrants := make([]entrant, len(cells))
+	var builds []entrant // of nearcache
 	for i, c := range cells {
-		rate, sum := results[i].rate(), results[i].summary()
+		entrants[i] = entrant{c.name, lists.Map(results[i], shopResult.asTurn)}
+		lead, sum := entrants[0].against(entrants[i]), results[i].summary()
 		t = append(t, []string{
-			c.name, measure.Grouped(rate), fmt.Sprintf("%.2f×", own/rate), sum.P50.String(), sum.P99.String(),
-			sum.commandsPerThousand(),
+			c.name, spreadOf(entrants[i].rates()).asRate(), fmt.Sprintf("%.2f×", lead.median),
+			sum.P50.String(), sum.P99.String(), sum.commandsPerThousand(),
 			fmt.Sprintf("%.1f", sum.Queries/max(sum.Writes, 1)), fmt.Sprintf("%.1f", sum.Allocations/sum.Requests),
 		})
 		if c.name == asideName {
-			what := fmt.Sprintf("requests per second against %s, %v", c.name, s)
-			note := fmt.Sprintf(" (%s to %s)", measure.Grouped(own), measure.Grouped(rate))
-			r.rows = append(r.rows, atLeast(what, own/rate, s.lead, note))
+			r.rows = append(r.rows, lead.atLeast(fmt.Sprintf("requests per second against %s, %v", c.name, s), s.lead))
+		}
+		if c.isNearcache() {
+			builds = append(builds, entrants[i])
 		}
 	}
 	r.details = append(r.details, t)
+	if limit := slices.IndexFunc(cells, func(c shopCell) bool { return c.id == bareID }); limit >= 0 {
+		r.addShare(s.String(), s.share, entrants[limit], builds...)
+	}
 }
 
 func (s coldScenario) addTo(r *report, cells []shopCell, results []shopResults) {

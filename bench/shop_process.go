@@ -33,6 +33,7 @@ var shopLibraries = []shopLibrary{
 	{"nearcache-goccy", "nearcache with goccy/go-json", openNearShop, true},
 	{"aside-goccy", asideName + " with goccy/go-json", openAsideShop, true},
 	{"plain-goccy", plainName + " with goccy/go-json", openPlainShop, true},
+	{bareID, bareName, openBareShop, false},
 }
 
 // A shop is one library with its own Redis and database.
@@ -44,6 +45,9 @@ type shop struct {
 
 	nodes    []shopNode
 	requests []shopRequest // of the steady rounds
+
+	bareUsers  bareFleet[shopUser]
+	bareOrders bareFleet[[]shopOrder]
 }
 
 func (s *shop) redis() rueidis.ClientOption {
@@ -82,9 +86,14 @@ type shopResult struct {
 	Bytes, Goroutines              float64
 	Took, P50, P99                 time.Duration
 	WarmUp                         time.Duration // of a cold start: see warmUpTime
+	Activity                       activity      // of a steady round
 }
 
 func (r shopResult) rate() float64 { return r.Requests / r.Took.Seconds() }
+
+func (r shopResult) asTurn() turnResult {
+	return turnResult{Rate: r.rate(), Commits: r.Writes, Commands: r.Commands, Activity: r.Activity}
+}
 
 // serveShop runs the turns of one library.
 func serveShop(ctx context.Context, id string) error {

@@ -24,7 +24,7 @@ func (s *shop) steadyRound(ctx context.Context, turn shopTurn) (shopResult, erro
 			mu    sync.Mutex
 			all   measure.Samples
 		)
-		began := time.Now()
+		before, began := activitySoFar(&s.network), time.Now()
 		for worker := range serviceWorkers {
 			group.Go(func() error {
 				latencies, writes, err := s.work(s.nodes[worker%serviceNodes], turn.Writes, began.Add(serviceRound))
@@ -37,6 +37,7 @@ func (s *shop) steadyRound(ctx context.Context, turn shopTurn) (shopResult, erro
 		}
 		err = group.Wait()
 		r.Took = time.Since(began)
+		r.Activity = activitySince(&s.network, before)
 		r.Requests, r.P50, r.P99 = float64(len(all)), all.Median(), all.Quantile(0.99)
 		return r, err
 	})

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"runtime/metrics"
 	"sync"
 	"time"
 )
@@ -49,10 +48,4 @@ func (s *shop) waitingRound(ctx context.Context, turn shopTurn) (shopResult, err
 		ofTheCache := goroutinesStarted() - started - float64(len(failures))
 		return shopResult{Requests: waitingReaders, Goroutines: ofTheCache}, errors.Join(failures...)
 	})
-}
-
-func goroutinesStarted() float64 {
-	samples := []metrics.Sample{{Name: "/sched/goroutines-created:goroutines"}}
-	metrics.Read(samples)
-	return float64(samples[0].Value.Uint64())
 }

@@ -29,6 +29,7 @@ type strategy struct {
 }
 
 const (
+	nearName  = "nearcache"
 	asideName = "rueidisaside"
 	plainName = "plain cache-aside"
 
@@ -36,14 +37,18 @@ const (
 	localTTL  = time.Minute // of the libraries that need one, as in their examples
 )
 
-// strategiesFor begins with nearcache, with which the others are compared, and ends with the ceiling.
+// limitStrategies is the number of strategies that are no real caches: the bare protocol and the ceiling.
+const limitStrategies = 2
+
+// strategiesFor begins with nearcache, with which the others are compared, and ends with the limits.
 func strategiesFor[V any](f format[V]) []strategy {
 	return []strategy{
-		{"nearcache", "MaxStaleness (1 s)", f.openNearcache},
+		{nearName, "MaxStaleness (1 s)", f.openNearcache},
 		{asideName, "until the push arrives, or the connection is found dead", f.openAside},
 		{plainName, "the TTL (1 h), if a load overlaps a commit", f.openPlain},
 		{"go-redis/cache", "the local TTL (1 min) after every commit; the TTL (1 h), if a load overlaps a commit", f.openRedisCache},
 		{"jetcache-go", "the local TTL (1 min), if a message is lost or overtakes a read; the TTL (1 h), if a load overlaps a commit", f.openJetcache},
+		{bareName, "none", f.bareOpener()},
 		{"ceiling: one shared map", "none", f.openCeiling},
 	}
 }
@@ -238,6 +243,28 @@ func (f format[V]) openJetcache(ctx context.Context, d deployment) (serviceNode,
 			_, _ = subscription.Close(), client.Close()
 		},
 	}, nil
+}
+
+// bareOpener returns a function that opens the nodes of one bareFleet.
+func (f format[V]) bareOpener() func(context.Context, deployment) (serviceNode, error) {
+	fleet := new(bareFleet[V])
+	return func(_ context.Context, d deployment) (serviceNode, error) {
+		option := d.rueidis()
+		option.DisableCache = true
+		client, err := rueidis.NewClient(option)
+		if err != nil {
+			return serviceNode{}, err
+		}
+		cache := fleet.join(client, "", func(_ context.Context, keys []string) (map[string]V, error) {
+			row, err := f.load(d.source, keys[0]) // this workload has no batches
+			return map[string]V{keys[0]: row}, err
+		})
+		return serviceNode{
+			get:        func(ctx context.Context, key string) (int, error) { return f.judged(cache.get(ctx, key)) },
+			invalidate: func(ctx context.Context, key string) error { return cache.delete(ctx, key) },
+			close:      client.Close,
+		}, nil
+	}
 }
 
 // openCeiling is no real cache: all nodes share one map, so nothing takes a round trip, and readers wait only for the source.

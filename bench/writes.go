@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"runtime"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -33,26 +34,29 @@ const (
 type scenario struct {
 	delay   time.Duration // added to each round trip
 	writes  float64       // the share of commits among the operations
+	share   float64       // nearcache's target, of the bare protocol's reads; 0 is none
 	atLeast map[string]float64
 }
 
 var structScenarios = []scenario{
-	{0, 0.001, map[string]float64{asideName: 8}},
-	{time.Millisecond, 0.001, map[string]float64{asideName: 4}},
-	{0, 0.01, map[string]float64{asideName: 2.5}},
-	{time.Millisecond, 0.01, map[string]float64{asideName: 1.5}},
-	{0, 0.1, map[string]float64{asideName: 1.2, plainName: 1}},
-	{time.Millisecond, 0.1, map[string]float64{asideName: 1.3}},
+	{0, 0.001, 0.6, map[string]float64{asideName: 8}},
+	{time.Millisecond, 0.001, 0, map[string]float64{asideName: 4}},
+	{0, 0.01, 0.6, map[string]float64{asideName: 2.5}},
+	{time.Millisecond, 0.01, 0, map[string]float64{asideName: 1.5}},
+	{0, 0.1, 0.5, map[string]float64{asideName: 1.25, plainName: 1}},
+	{time.Millisecond, 0.1, 0, map[string]float64{asideName: 1.3}},
 }
 
 var stringScenarios = []scenario{
-	{0, 0.001, map[string]float64{asideName: 3}},
-	{0, 0.01, map[string]float64{asideName: 1.6}},
-	{0, 0.1, map[string]float64{asideName: 1.1}},
+	{0, 0.001, 0, map[string]float64{asideName: 3}},
+	{0, 0.01, 0, map[string]float64{asideName: 1.6}},
+	{0, 0.1, 0, map[string]float64{asideName: 1.1}},
 }
 
+func (s scenario) onLoopback() bool { return s.delay == 0 }
+
 func (s scenario) String() string {
-	if s.delay == 0 {
+	if s.onLoopback() {
 		return fmt.Sprintf("%g %% writes", 100*s.writes)
 	}
 	return fmt.Sprintf("%g %% writes, %v away", 100*s.writes, s.delay)
@@ -249,6 +253,9 @@ func (v *service) reloadTrips(ctx context.Context, net *network) (trips int, err
 }
 
 func structWrites(ctx context.Context, server *redistest.Server, rounds int) (report, error) {
+	if slices.Contains(listed(*cellsFlag), bareID) {
+		return sharesAgainst(listed(*baselineFlag), rounds)
+	}
 	if *baselineFlag != "" {
 		return writesAgainst(listed(*baselineFlag), rounds)
 	}
@@ -291,25 +298,13 @@ func writeWorkload(ctx context.Context, server *redistest.Server, rounds int, va
 	var panels []panel
 	mostQueries := 0.0
 	for _, s := range scenarios {
-		tallies, err := s.run(ctx, server, net, services, rows, rounds)
+		tallies, entrants, err := s.run(ctx, server, net, services, rows, rounds)
 		if err != nil {
 			return r, err
 		}
-		details := table{{s.String(), "reads/s", "nearcache ÷ this", "p50", "p99", "queries/commit", "commands/commit", "stale reads", "stalest"}}
-		for i, t := range tallies {
-			name, lead := services[i].name, tallies[0].rate()/t.rate()
-			details = append(details, []string{name, measure.Grouped(t.rate()), fmt.Sprintf("%.2f×", lead),
-				measure.Round(t.latencies.Median()).String(), measure.Round(t.latencies.Quantile(0.99)).String(),
-				fmt.Sprintf("%.3f", t.perCommit(t.queries)), fmt.Sprintf("%.1f", t.perCommit(t.commands)),
-				fmt.Sprintf("%.2f %%", 100*t.staleShare()), measure.Round(t.stalest).String()})
-			if target, ok := s.atLeast[name]; ok {
-				r.rows = append(r.rows, atLeast(fmt.Sprintf("reads per second against %s, %v", name, s), lead, target,
-					fmt.Sprintf(" (%s to %s)", measure.Grouped(tallies[0].rate()), measure.Grouped(t.rate()))))
-			}
-		}
-		r.details = append(r.details, details)
-		if s.delay == 0 {
-			panels = append(panels, panel{s.String(), tallies[:len(tallies)-1]}) // the ceiling is no real cache
+		s.addTo(&r, tallies, entrants)
+		if s.onLoopback() {
+			panels = append(panels, panel{s.String(), tallies[:len(tallies)-limitStrategies]})
 		}
 		mostQueries = max(mostQueries, tallies[0].perCommit(tallies[0].queries))
 	}
@@ -336,25 +331,52 @@ func writeWorkload(ctx context.Context, server *redistest.Server, rounds int, va
 	return r, nil
 }
 
-// run lets the services take turns, and returns a tally for each.
-func (s scenario) run(ctx context.Context, server *redistest.Server, net *network, services []*service, rows []uint16, rounds int) ([]tally, error) {
-	for _, v := range services {
+// run lets the services take turns, and returns a tally and an entrant for each.
+func (s scenario) run(
+	ctx context.Context, server *redistest.Server, net *network, services []*service, rows []uint16, rounds int,
+) ([]tally, []entrant, error) {
+	tallies, entrants := make([]tally, len(services)), make([]entrant, len(services))
+	for i, v := range services {
+		entrants[i].name = v.name
 		if err := v.prepare(ctx, s.writes); err != nil {
-			return nil, fmt.Errorf("%s: %w", v.name, err)
+			return nil, nil, fmt.Errorf("%s: %w", v.name, err)
 		}
 	}
 	defer net.delay.Store(net.delay.Swap(int64(s.delay)))
-	tallies := make([]tally, len(services))
 	for round := range rounds {
-		for i, v := range services {
-			// Only the two sides of a target need the precision of every round.
-			if _, compared := s.atLeast[v.name]; round%5 != 0 && !compared && (i > 0 || s.atLeast == nil) {
-				continue
+		for _, i := range turnOrder(len(services), round) {
+			result, err := services[i].turn(ctx, server, net, rows, s.writes, &tallies[i])
+			if err != nil {
+				return nil, nil, err
 			}
-			if err := v.round(ctx, server, rows, s.writes, &tallies[i]); err != nil {
-				return nil, err
-			}
+			entrants[i].turns = append(entrants[i].turns, result)
 		}
 	}
-	return tallies, nil
+	return tallies, entrants, nil
+}
+
+// addTo adds the scenario's table, and the rows of its targets.
+func (s scenario) addTo(r *report, tallies []tally, entrants []entrant) {
+	details := table{{
+		s.String(), "reads/s", "nearcache ÷ this", "p50", "p99",
+		"queries/commit", "commands/commit", "stale reads", "stalest",
+	}}
+	own := entrants[0]
+	for i, e := range entrants {
+		t, lead := tallies[i], own.against(e)
+		details = append(details, []string{
+			e.name, spreadOf(e.rates()).asRate(), fmt.Sprintf("%.2f×", lead.median),
+			measure.Round(t.latencies.Median()).String(), measure.Round(t.latencies.Quantile(0.99)).String(),
+			fmt.Sprintf("%.3f", t.perCommit(t.queries)), fmt.Sprintf("%.1f", t.perCommit(t.commands)),
+			fmt.Sprintf("%.2f %%", 100*t.staleShare()), measure.Round(t.stalest).String(),
+		})
+		if target, ok := s.atLeast[e.name]; ok {
+			r.rows = append(r.rows, lead.atLeast(fmt.Sprintf("reads per second against %s, %v", e.name, s), target))
+		}
+	}
+	r.details = append(r.details, details)
+	if s.share > 0 {
+		limit := slices.IndexFunc(entrants, func(e entrant) bool { return e.name == bareName })
+		r.addShare(s.String(), s.share, entrants[limit], own)
+	}
 }

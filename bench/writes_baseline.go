@@ -25,7 +25,7 @@ func writesAgainst(baselines []string, pairs int) (r report, err error) {
 		return r, err
 	}
 	comparisons := []func(program, baseline string, pairs int) ([]row, error){
-		writeThroughput().against, serviceThroughput().against, readsAgainst,
+		writeThroughput(structScenarios).against, serviceThroughput().against, readsAgainst,
 	}
 	for _, baseline := range baselines {
 		for _, against := range comparisons {
@@ -45,33 +45,39 @@ type throughput[Turn, Result any] struct {
 	variable  string // see startProcess
 	scenarios []string
 	turns     []Turn // one for each scenario
-	rate      func(Result) float64
+	result    func(Result) turnResult
 }
 
-func writeThroughput() throughput[writesTurn, float64] {
-	return throughput[writesTurn, float64]{
+// A side is a contender of a throughput, in one build of this program.
+type side struct {
+	name, program string
+	id            string // the value of the throughput's variable
+}
+
+func writeThroughput(scenarios []scenario) throughput[writesTurn, turnResult] {
+	return throughput[writesTurn, turnResult]{
 		unit:      "reads per second",
-		variable:  writesVariable + "=1",
-		scenarios: lists.Map(structScenarios, scenario.String),
-		turns:     lists.Map(structScenarios, func(s scenario) writesTurn { return writesTurn{s.writes, s.delay} }),
-		rate:      func(rate float64) float64 { return rate },
+		variable:  writesVariable,
+		scenarios: lists.Map(scenarios, scenario.String),
+		turns:     lists.Map(scenarios, func(s scenario) writesTurn { return writesTurn{s.writes, s.delay} }),
+		result:    func(r turnResult) turnResult { return r },
 	}
 }
 
 func serviceThroughput() throughput[shopTurn, shopResult] {
 	return throughput[shopTurn, shopResult]{
 		unit:      "the service's requests per second",
-		variable:  shopVariable + "=" + shopLibraries[0].id,
+		variable:  shopVariable,
 		scenarios: lists.Map(steadyScenarios, steadyScenario.String),
 		turns:     lists.Map(steadyScenarios, func(s steadyScenario) shopTurn { return shopTurn{Writes: s.writes} }),
-		rate:      shopResult.rate,
+		result:    shopResult.asTurn,
 	}
 }
 
 func (t throughput[Turn, Result]) against(program, baseline string, pairs int) (rows []row, err error) {
 	samples := make([][]float64, len(t.scenarios))
 	for range pairs {
-		ratios, err := t.comparePair([2]string{program, baseline})
+		ratios, err := t.comparePair(program, baseline)
 		if err != nil {
 			return nil, fmt.Errorf("against %s: %w", baseline, err)
 		}
@@ -88,32 +94,52 @@ func (t throughput[Turn, Result]) against(program, baseline string, pairs int) (
 	return rows, nil
 }
 
-// comparePair returns the first program's rate divided by the second's, for each scenario.
-func (t throughput[Turn, Result]) comparePair(programs [2]string) (ratios []float64, err error) {
-	var pair [2]*process[Turn, Result]
-	for i, program := range programs {
-		if pair[i], err = startProcess[Turn, Result](program, t.variable); err != nil {
-			return nil, err
-		}
-		defer pair[i].stop()
+// comparePair returns the rate of the program's nearcache divided by the baseline's, for each scenario.
+func (t throughput[Turn, Result]) comparePair(program, baseline string) (ratios []float64, err error) {
+	sides := []side{{"this build", program, nearName}, {"the baseline", baseline, nearName}}
+	results := t.noTurns(sides)
+	if err := t.takeTurns(sides, turnsPerPair, results); err != nil {
+		return nil, err
 	}
-	for _, request := range t.turns {
-		var totals [2]float64
-		for turn := range 1 + turnsPerPair {
-			first := turn % 2
-			for _, i := range [2]int{first, 1 - first} {
-				result, err := pair[i].round(request)
+	for _, pair := range results {
+		own, _ := meanOf(pair[0].rates())
+		other, _ := meanOf(pair[1].rates())
+		ratios = append(ratios, own/other)
+	}
+	return ratios, nil
+}
+
+// noTurns returns an entrant for each scenario and side.
+func (t throughput[Turn, Result]) noTurns(sides []side) [][]entrant {
+	return lists.Map(t.scenarios, func(string) []entrant {
+		return lists.Map(sides, func(s side) entrant { return entrant{name: s.name} })
+	})
+}
+
+// takeTurns starts a process for each side, and adds n of its turns to its entrant in each scenario.
+func (t throughput[Turn, Result]) takeTurns(sides []side, n int, results [][]entrant) (err error) {
+	processes := make([]*process[Turn, Result], len(sides))
+	for i, s := range sides {
+		if processes[i], err = startProcess[Turn, Result](s.program, t.variable+"="+s.id); err != nil {
+			return err
+		}
+		defer processes[i].stop()
+	}
+	for scenario, request := range t.turns {
+		for turn := range 1 + n {
+			for _, i := range turnOrder(len(sides), turn) {
+				result, err := processes[i].round(request)
 				if err != nil {
-					return nil, err
+					return fmt.Errorf("%s: %w", sides[i].name, err)
 				}
 				if turn > 0 { // turn 0 prepares the caches
-					totals[i] += t.rate(result)
+					e := &results[scenario][i]
+					e.turns = append(e.turns, t.result(result))
 				}
 			}
 		}
-		ratios = append(ratios, totals[0]/totals[1])
 	}
-	return ratios, nil
+	return nil
 }
 
 func meanOf(samples []float64) (mean, standardError float64) {

@@ -1,0 +1,58 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
+)
+
+// A spread is the median of some turns, and their quartiles.
+type spread struct{ median, low, high float64 }
+
+func spreadOf(turns []float64) spread {
+	sorted := slices.Sorted(slices.Values(turns))
+	quarter := len(sorted) / 4
+	return spread{median(sorted), sorted[quarter], sorted[len(sorted)-1-quarter]}
+}
+
+// pairedSpread divides each turn of a by the same turn of b.
+func pairedSpread(a, b []float64) spread {
+	ratios := make([]float64, len(a))
+	for turn := range ratios {
+		ratios[turn] = a[turn] / b[turn]
+	}
+	return spreadOf(ratios)
+}
+
+func (s spread) asRate() string {
+	return fmt.Sprintf("%s (%s–%s)", measure.Grouped(s.median), measure.Grouped(s.low), measure.Grouped(s.high))
+}
+
+func (s spread) asRatio() string { return fmt.Sprintf("%.2f× (%.2f–%.2f)", s.median, s.low, s.high) }
+
+func (s spread) asShare() string {
+	return fmt.Sprintf("%.0f %% (%.0f–%.0f)", 100*s.median, 100*s.low, 100*s.high)
+}
+
+// atLeast and atMost return the row of a ratio with a target.
+func (s spread) atLeast(what string, target float64) row {
+	return row{what, s.asRatio(), fmt.Sprintf("≥ %.2f×", target), s.median >= target}
+}
+
+func (s spread) atMost(what string, target float64) row {
+	return row{what, s.asRatio(), fmt.Sprintf("≤ %.2f×", target), s.median <= target}
+}
+
+// turnOrder returns the indexes of n contenders. Every other round reverses them, so that a drift in the machine's
+// speed favors none.
+func turnOrder(n, round int) []int {
+	order := make([]int, n)
+	for i := range order {
+		order[i] = i
+	}
+	if round%2 == 1 {
+		slices.Reverse(order)
+	}
+	return order
+}
