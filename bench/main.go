@@ -20,6 +20,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -115,8 +116,8 @@ func run(ctx context.Context, only string, rounds int, write bool) error {
 		return err
 	}
 	defer server.Close()
-	setup := fmt.Sprintf("%d cores of %s, %s %s/%s, %s",
-		runtime.GOMAXPROCS(0), processor(), runtime.Version(), runtime.GOOS, runtime.GOARCH, server.Version())
+	setup := fmt.Sprintf("%s, %s %s/%s, %s",
+		measure.Machine(), runtime.Version(), runtime.GOOS, runtime.GOARCH, server.Version())
 	fmt.Printf("%s\n\n", setup)
 
 	missed := 0
@@ -173,15 +174,4 @@ func choose(only string) (chosen []suite, err error) {
 		chosen = append(chosen, suites[i])
 	}
 	return chosen, nil
-}
-
-// processor returns the model of the CPU. Only Linux reports it.
-func processor() string {
-	info, _ := os.ReadFile("/proc/cpuinfo")
-	for line := range strings.Lines(string(info)) {
-		if name, model, _ := strings.Cut(line, ":"); strings.TrimSpace(name) == "model name" {
-			return strings.TrimSpace(model)
-		}
-	}
-	return "an unknown CPU"
 }
