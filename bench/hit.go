@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/dgraph-io/ristretto/v2"
@@ -133,8 +132,9 @@ func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, err
 		{"nearcache, one key", nearReader(ids[:1])},
 		{"ristretto, one key", ristrettoReader(plain, ids[:1])},
 	}
-	one := race(contenders, 1, rounds)
-	two := race(contenders, 2, rounds)
+	turns := shortTurns(contenders, 1, rounds)
+	one := mediansOf(turns)
+	two := mediansOf(shortTurns(contenders, 2, rounds))
 	near := one["nearcache"]
 	loading, err := hitWhileLoading(ctx, cache, ids, ristrettoReader(withTTL, ids), rounds)
 	if err != nil {
@@ -145,15 +145,12 @@ func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, err
 	for _, c := range contenders {
 		rows = append(rows, row{what: "  " + c.name, figure: fmt.Sprintf("%s, two goroutines %s", thousandths(one[c.name]), thousandths(two[c.name]))})
 	}
-	against := func(name string) float64 {
-		other := slices.IndexFunc(contenders, func(c contender) bool { return c.name == name })
-		return pairedRatio(contenders[0], contenders[other], 1, rounds)
-	}
+	against := func(name string) spread { return pairedSpread(turns["nearcache"], turns[name]) }
 	againstTTL := against("ristretto with TTL")
 	return append(rows[1:],
-		atMost("hit, against ristretto with TTL", againstTTL, 0.5, ""),
-		atMost("hit, against ristretto without", against("ristretto"), 1.5, ""),
-		atMost("hit, against otter's GetIfPresent with TTL", against("otter GetIfPresent with TTL"), 0.75, ""),
+		againstTTL.atMost("hit, against ristretto with TTL", 0.5),
+		against("ristretto").atMost("hit, against ristretto without", 1.5),
+		against("otter GetIfPresent with TTL").atMost("hit, against otter's GetIfPresent with TTL", 0.75),
 		atLeast("rueidis DoCache hit, against a hit", ratio(one["rueidis DoCache"], near), 2.5, raced(one["rueidis DoCache"], near)),
 		atLeast("the same with JSON decoded", ratio(one["rueidis DoCache + JSON"], near), 15, raced(one["rueidis DoCache + JSON"], near)),
 		atLeast("go-redis client-side cache hit, against a hit", ratio(one["go-redis client-side cache"], near), 8, raced(one["go-redis client-side cache"], near)),
@@ -163,7 +160,7 @@ func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, err
 		atMost("two goroutines that read one key, time of a hit against one's", ratio(two["nearcache, one key"], one["nearcache, one key"]), 0.75,
 			fmt.Sprintf(" (ristretto %.2f×)", ratio(two["ristretto, one key"], one["ristretto, one key"]))),
 		row{what: "hit while a loader runs, with a context five levels deep, against a hit",
-			figure: fmt.Sprintf("%.2f×", loading/againstTTL)},
+			figure: fmt.Sprintf("%.2f×", loading/againstTTL.median)},
 		row{"allocations of a hit", fmt.Sprintf("%.2f", allocations(contenders[0])), "0", allocations(contenders[0]) < 0.01},
 	), nil
 }

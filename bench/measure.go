@@ -33,13 +33,7 @@ func race(contenders []contender, goroutines, rounds int) map[string]time.Durati
 			times[c.name] = append(times[c.name], float64(together(c, goroutines, n))/float64(n*goroutines))
 		}
 	}
-	medians := make(map[string]time.Duration, len(times))
-	for name, all := range times {
-		slices.Sort(all)
-		// In thousandths of a nanosecond a hit of some tens keeps its digits.
-		medians[name] = time.Duration(all[len(all)/2] * 1000)
-	}
-	return medians
+	return mediansOf(times)
 }
 
 // turnsPerRound divides a round of pairedRatio. A turn is shorter than most disturbances of a shared machine.
@@ -52,6 +46,36 @@ func pairedRatio(a, b contender, goroutines, rounds int) float64 {
 		return func() time.Duration { return together(c, goroutines, n) }
 	}
 	return measure.Paired(rounds*turnsPerRound, turnOf(a), turnOf(b))
+}
+
+// shortTurns is race with the turns of pairedRatio. It returns the nanoseconds of one operation in each turn, so that
+// times and ratios can come from the same turns.
+func shortTurns(contenders []contender, goroutines, rounds int) map[string][]float64 {
+	counts := make([]int, len(contenders))
+	for i, c := range contenders {
+		counts[i] = max(1, calibrate(c, goroutines)/turnsPerRound)
+	}
+	times := make(map[string][]float64)
+	for range rounds {
+		runtime.GC()
+		for turn := range turnsPerRound {
+			for _, i := range turnOrder(len(contenders), turn) {
+				c, n := contenders[i], counts[i]
+				times[c.name] = append(times[c.name], float64(together(c, goroutines, n))/float64(n*goroutines))
+			}
+		}
+	}
+	return times
+}
+
+// mediansOf returns the median of each contender's nanoseconds.
+func mediansOf(times map[string][]float64) map[string]time.Duration {
+	medians := make(map[string]time.Duration, len(times))
+	for name, all := range times {
+		// In thousandths of a nanosecond a hit of some tens keeps its digits.
+		medians[name] = time.Duration(median(all) * 1000)
+	}
+	return medians
 }
 
 func calibrate(c contender, goroutines int) int {

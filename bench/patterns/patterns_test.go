@@ -49,12 +49,12 @@ func TestSystems(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"before\n", "| gossip |", "\nafter\n"} {
+	for _, want := range []string{"before\n", "| gossip |", " cores of ", "\nafter\n"} {
 		if !strings.Contains(string(content), want) {
 			t.Errorf("the document lacks %q:\n%s", want, content)
 		}
 	}
-	if strings.Contains(string(content), "old") {
+	if strings.Contains(string(content), "\nold\n") {
 		t.Error("the old table is still there")
 	}
 }

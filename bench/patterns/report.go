@@ -129,5 +129,5 @@ func (r report) writeDocs(directory string) error {
 }
 
 func replace(document, part, tables string) error {
-	return measure.Insert(document, "make patterns, "+part, tables)
+	return measure.Insert(document, "make patterns, "+part, tables+"\nMeasured on "+measure.Machine()+".\n")
 }
