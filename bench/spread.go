@@ -44,15 +44,11 @@ func (s spread) atMost(what string, target float64) row {
 	return row{what, s.asRatio(), fmt.Sprintf("≤ %.2f×", target), s.median <= target}
 }
 
-// turnOrder returns the indexes of n contenders. Every other round reverses them, so that a drift in the machine's
-// speed favors none.
+// turnOrder returns the indexes of n contenders. Each round begins with the next one, so that no position favors any.
 func turnOrder(n, round int) []int {
 	order := make([]int, n)
 	for i := range order {
-		order[i] = i
-	}
-	if round%2 == 1 {
-		slices.Reverse(order)
+		order[i] = (round + i) % n
 	}
 	return order
 }
