@@ -4,8 +4,13 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"runtime"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -45,6 +50,41 @@ func serveWrites(ctx context.Context) error {
 		defer net.delay.Store(net.delay.Swap(int64(turn.Delay)))
 		return v.turn(ctx, server, net, rows, turn.Writes, new(tally))
 	})
+}
+
+// round runs all workers for serviceRound, and adds what they did to a tally.
+func (v *service) round(ctx context.Context, server *redistest.Server, rows []uint16, writes float64, t *tally) error {
+	runtime.GC()
+	commands, keys, err := countsOf(ctx, server)
+	if err != nil {
+		return err
+	}
+	var (
+		group errgroup.Group
+		stop  atomic.Bool
+		mu    sync.Mutex
+	)
+	queries, reads, began := v.source.queries.Load(), t.reads, time.Now()
+	defer time.AfterFunc(serviceRound, func() { stop.Store(true) }).Stop()
+	for worker := range serviceWorkers {
+		group.Go(func() error {
+			own, err := v.work(ctx, worker%serviceNodes, rows, writes, &stop)
+			mu.Lock()
+			defer mu.Unlock()
+			t.latencies = append(t.latencies, own.latencies...)
+			t.reads, t.stale, t.commits, t.stalest = t.reads+own.reads, t.stale+own.stale, t.commits+own.commits, max(t.stalest, own.stalest)
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return fmt.Errorf("%s: %w", v.name, err)
+	}
+	t.readsPerSecond = append(t.readsPerSecond, float64(t.reads-reads)/time.Since(began).Seconds())
+	commandsAfter, keysAfter, err := countsOf(ctx, server)
+	t.commands += commandsAfter - commands
+	// A key that is missing from Redis will cost a query. That query belongs to the round which deleted the key.
+	t.queries += int(v.source.queries.Load()-queries) + keys - keysAfter
+	return err
 }
 
 // turn is round, and also returns the figures of that round alone.
