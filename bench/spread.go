@@ -12,8 +12,9 @@ type spread struct{ median, low, high float64 }
 
 func spreadOf(turns []float64) spread {
 	sorted := slices.Sorted(slices.Values(turns))
-	quarter := len(sorted) / 4
-	return spread{median(sorted), sorted[quarter], sorted[len(sorted)-1-quarter]}
+	n := len(sorted)
+	middle := (sorted[(n-1)/2] + sorted[n/2]) / 2
+	return spread{middle, sorted[n/4], sorted[n-1-n/4]}
 }
 
 // pairedSpread divides each turn of a by the same turn of b.

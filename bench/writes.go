@@ -143,7 +143,7 @@ type tally struct {
 	stalest               time.Duration
 }
 
-func (t *tally) rate() float64           { return median(t.readsPerSecond) }
+func (t *tally) rate() float64           { return spreadOf(t.readsPerSecond).median }
 func (t *tally) staleShare() float64     { return float64(t.stale) / float64(t.reads) }
 func (t *tally) perCommit(n int) float64 { return float64(n) / float64(t.commits) }
 

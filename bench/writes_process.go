@@ -52,19 +52,22 @@ func serveWrites(ctx context.Context) error {
 	})
 }
 
-// round runs all workers for serviceRound, and adds what they did to a tally.
-func (v *service) round(ctx context.Context, server *redistest.Server, rows []uint16, writes float64, t *tally) error {
+// turn runs all workers for serviceRound, and adds what they did to a tally.
+func (v *service) turn(
+	ctx context.Context, server *redistest.Server, net *network, rows []uint16, writes float64, t *tally,
+) (r turnResult, err error) {
 	runtime.GC()
 	commands, keys, err := countsOf(ctx, server)
 	if err != nil {
-		return err
+		return r, err
 	}
 	var (
 		group errgroup.Group
 		stop  atomic.Bool
 		mu    sync.Mutex
 	)
-	queries, reads, began := v.source.queries.Load(), t.reads, time.Now()
+	queries, reads, commits := v.source.queries.Load(), t.reads, t.commits
+	before, began := activitySoFar(net), time.Now()
 	defer time.AfterFunc(serviceRound, func() { stop.Store(true) }).Stop()
 	for worker := range serviceWorkers {
 		group.Go(func() error {
@@ -77,28 +80,16 @@ func (v *service) round(ctx context.Context, server *redistest.Server, rows []ui
 		})
 	}
 	if err := group.Wait(); err != nil {
-		return fmt.Errorf("%s: %w", v.name, err)
+		return r, fmt.Errorf("%s: %w", v.name, err)
 	}
-	t.readsPerSecond = append(t.readsPerSecond, float64(t.reads-reads)/time.Since(began).Seconds())
+	r.Rate = float64(t.reads-reads) / time.Since(began).Seconds()
+	r.Activity = activitySince(net, before)
 	commandsAfter, keysAfter, err := countsOf(ctx, server)
+	r.Commits = float64(t.commits - commits)
+	r.Commands = float64(commandsAfter - commands)
+	t.readsPerSecond = append(t.readsPerSecond, r.Rate)
 	t.commands += commandsAfter - commands
 	// A key that is missing from Redis will cost a query. That query belongs to the round which deleted the key.
 	t.queries += int(v.source.queries.Load()-queries) + keys - keysAfter
-	return err
-}
-
-// turn is round, and also returns the figures of that round alone.
-func (v *service) turn(
-	ctx context.Context, server *redistest.Server, net *network, rows []uint16, writes float64, t *tally,
-) (turnResult, error) {
-	commits, commands, before := t.commits, t.commands, activitySoFar(net)
-	if err := v.round(ctx, server, rows, writes, t); err != nil {
-		return turnResult{}, err
-	}
-	return turnResult{
-		Rate:     t.readsPerSecond[len(t.readsPerSecond)-1],
-		Commits:  float64(t.commits - commits),
-		Commands: float64(t.commands - commands),
-		Activity: activitySince(net, before),
-	}, nil
+	return r, err
 }
