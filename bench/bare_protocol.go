@@ -31,7 +31,7 @@ type bareItem[V any] struct {
 	copies [serviceNodes]itemCopy
 }
 
-// A itemCopy is the state of an item on one node. The reader that claims it fills it, and the others wait.
+// An itemCopy is the state of an item on one node. The reader that claims it fills it, and the others wait.
 type itemCopy struct {
 	claimed atomic.Bool
 	filled  sync.WaitGroup
