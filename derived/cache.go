@@ -68,13 +68,24 @@ type Config[K comparable, V any] struct {
 	// MaxOrphanedLoads limits how many computations go on after their readers have left: see
 	// nearcache.Config.MaxOrphanedLoads. Raise it if computations take longer than their readers wait. Default 2.
 	MaxOrphanedLoads int
+
+	// MaxConcurrentComputations limits how many computations of this cache run at once on this node. Further readers
+	// wait for a turn until their contexts end. Default 0: no limit.
+	//
+	// Set it if Compute needs a millisecond of CPU time or more. Otherwise a change of a shared input can start so many
+	// computations that the node misses its heartbeats, and stops caching. Start with 8 * GOMAXPROCS. A computation
+	// keeps its turn while it waits for I/O, so add the number that wait at once at peak traffic.
+	//
+	// A read with the context of a Compute or a loader needs no turn, so set the limit on the caches that requests
+	// read. Neither does a read whose transaction the inputs' loaders are known to use.
+	MaxConcurrentComputations int
 }
 
 // An erasedConfig is a Config without its type parameters.
 type erasedConfig struct {
-	Name             string
-	TTL, Timeout     time.Duration
-	MaxOrphanedLoads int
+	Name                                        string
+	TTL, Timeout                                time.Duration
+	MaxOrphanedLoads, MaxConcurrentComputations int
 	types
 }
 
@@ -90,6 +101,9 @@ func (c erasedConfig) validate() error {
 		return errs.Config(c.Name, "Timeout", c.Timeout, "must be at least 1ms, or 0 for the default")
 	case c.MaxOrphanedLoads < 0:
 		return errs.Config(c.Name, "MaxOrphanedLoads", c.MaxOrphanedLoads, "must be positive, or 0 for the default")
+	case c.MaxConcurrentComputations < 0:
+		return errs.Config(c.Name, "MaxConcurrentComputations", c.MaxConcurrentComputations,
+			"must be positive, or 0 for no limit")
 	}
 	if err := keycodec.CheckType(c.key, true); err != nil {
 		return fmt.Errorf("nearcache: cache %q: %v cannot be a key: %w", c.Name, c.key, err)
@@ -136,7 +150,7 @@ type cache struct {
 	node       *node.Node
 	scope      *node.Scope
 	shard      *localcache.Shard
-	limiter    inflight.Limiter // limits nothing; it only identifies this cache in cycle detection
+	limiter    inflight.Limiter // grants the turns, and identifies this cache in cycle detection
 	contexts   reqctx.Keys
 	demand     inflight.ReaderCounts
 	keySizes   heapsize.Sizer
@@ -152,7 +166,7 @@ type cache struct {
 func New[K comparable, V any](client *nearcache.Client, config Config[K, V]) (*Cache[K, V], error) {
 	untyped := erasedConfig{
 		Name: config.Name, TTL: config.TTL, Timeout: config.Timeout, MaxOrphanedLoads: config.MaxOrphanedLoads,
-		types: typesOf(config.Compute),
+		MaxConcurrentComputations: config.MaxConcurrentComputations, types: typesOf(config.Compute),
 	}
 	core, err := open(client, untyped)
 	if err != nil {
@@ -192,6 +206,7 @@ func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 	c.base = c.view.Key("")
 	c.switches.Init(n)
 	advisor := readthrough.Advisor{Logger: n.Logger, Cache: config.Name}
+	c.limiter.Max = config.MaxConcurrentComputations
 	c.demand.Init(config.MaxOrphanedLoads, &c.limiter, advisor)
 	c.contexts.OnScoped = advisor.BecameScoped
 	c.watch = readonly.NewWatch[localcache.Key](config.Name, n.OnModified)

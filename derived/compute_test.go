@@ -221,6 +221,7 @@ func TestConfigErrors(t *testing.T) {
 			"Config.Compute":     {Name: "n"},
 			"Config.TTL":         {Name: "n", Compute: do, TTL: 60},
 			"Config.Timeout":     {Name: "n", Compute: do, Timeout: 5},
+			"Config.MaxConcurre": {Name: "n", Compute: do, MaxConcurrentComputations: -1},
 			`"test": it is take`: {Name: "test", Compute: do},
 			`"pages": it is tak`: {Name: "pages", Compute: do},
 		} {

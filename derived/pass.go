@@ -48,6 +48,7 @@ func (p *progress) attach(ctx context.Context) context.Context {
 type reader struct {
 	readthrough.Query
 	request   *reqctx.Request // set once the read is a miss
+	needsTurn bool            // set with request: see cache.needsTurn
 	pass      *pass
 	enclosing *progress          // the computation whose Compute makes this read, or nil
 	setbacks  int                // futile waits of the enclosing reads: see maxSetbacks

@@ -54,6 +54,13 @@ func (c *cache) share(ctx context.Context, key anyKey, text string, r reader, re
 			mustStart = earlier.raise(overtaken)
 		}
 		if mustStart {
+			if err := c.awaitTurn(ctx, r, mine); err != nil {
+				c.mu.Unlock()
+				return answer{}, err
+			}
+			if mine.begun {
+				break
+			}
 			return c.startNext(ctx, r, line)
 		}
 		if earlier != nil {
@@ -92,6 +99,7 @@ func (c *cache) share(ctx context.Context, key anyKey, text string, r reader, re
 func (c *cache) startNext(ctx context.Context, r reader, line *queue) (answer, error) {
 	run := line.next
 	line.running, line.next = run, nil
+	run.begun = true
 	line.holders++
 	c.remember(run.pass, run)
 	c.remember(r.pass, run)
@@ -115,6 +123,10 @@ func (c *cache) computeAlone(ctx context.Context, key anyKey, text string, r rea
 		return c.join(ctx, r, run)
 	}
 	run := newComputation(key, text, r, r.own())
+	if err := c.awaitTurn(ctx, r, run); err != nil {
+		c.mu.Unlock()
+		return answer{}, err
+	}
 	c.remember(r.pass, run)
 	c.mu.Unlock()
 	c.start(r.request, run, func() {})

@@ -142,7 +142,7 @@ func (i *instruments) create(meter metric.Meter) error {
 	i.shed = m.observableCounter("nearcache.load.shed", "{call}",
 		"Loader calls without a reader that were cancelled because of MaxOrphanedLoads.")
 	i.queued = m.observableUpDownCounter("nearcache.load.queue.length", "{call}",
-		"Loader calls that wait because the cache's limit of concurrent loads is reached.")
+		"Loader calls and computations that wait because the cache's limit of concurrent calls is reached.")
 	i.shadows = m.observableCounter("nearcache.shadow.comparisons", "{comparison}",
 		"Sampled answers of L1 by what a comparison with the source found.")
 	i.refusals = m.observableUpDownCounter("nearcache.refusals", "{refusal}",
@@ -171,7 +171,7 @@ func (i *instruments) create(meter metric.Meter) error {
 	i.computeUnkept = m.counter("nearcache.compute.unkept", "{computation}",
 		"Derived values that were returned but not kept, so that the next reader computes again.")
 	i.queueWait = m.histogram("nearcache.load.queue.wait", "s",
-		"Time that loader calls waited for the cache's limit of concurrent loads.", loadBounds)
+		"Time that loader calls and readers of derived values waited for the cache's limit of concurrent calls.", loadBounds)
 	i.verificationAge = m.histogram("nearcache.verification.age", "s",
 		"How long L1 had held a wrong entry.", ageBounds)
 	i.fenceDuration = m.histogram("nearcache.tracking.fence.duration", "s",

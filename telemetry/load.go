@@ -106,7 +106,8 @@ func (t *Telemetry) TraceParent(ctx context.Context) string {
 	return header["traceparent"]
 }
 
-// LoadQueueWait records how long a loader call waited for a cache's limit of concurrent loads.
+// LoadQueueWait records how long a loader call waited for a cache's limit of concurrent loads, or a reader of a derived
+// value for the limit of concurrent computations.
 func (t *Telemetry) LoadQueueWait(ctx context.Context, cache string, wait time.Duration) {
 	if h := t.instruments.queueWait; h.Enabled(ctx) {
 		h.Record(ctx, wait.Seconds(), t.loads.get(cache, t.loadSeries).success.record...)

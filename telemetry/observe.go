@@ -47,7 +47,7 @@ type CacheSnapshot struct {
 	Abandoned   int64 // nearcache.load.abandoned: loader calls that outlasted their timeout
 	Stuck       int64 // nearcache.load.stuck: abandoned loader calls that still run
 	Shed        int64 // nearcache.load.shed: loader calls that were cancelled for lack of a reader
-	Queued      int64 // nearcache.load.queue.length: calls that wait for the limit of concurrent loads
+	Queued      int64 // nearcache.load.queue.length: loader calls or computations that wait for their limit
 	Shadow      Shadow
 }
 

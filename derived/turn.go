@@ -1,0 +1,63 @@
+package derived
+
+import (
+	"context"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
+)
+
+// A turn is a computation's place under Config.MaxConcurrentComputations. Readers wait for the turn before they start
+// the computation. So a reader that needs no turn can start that same computation at once.
+//
+// cache.mu guards a turn until its computation starts.
+type turn struct {
+	ticket  *inflight.Ticket // nil until a reader waits; a started computation releases it when it ends
+	waiters int              // they share the ticket, so it keeps its place in the queue when the first of them leaves
+}
+
+// needsTurn reports whether a reader must wait for a turn before it starts a computation. Two kinds of readers must
+// not, because the running computations may be waiting for them:
+//
+//   - a Compute or a loader
+//   - a request whose transaction or connection the inputs' loaders use
+func (c *cache) needsTurn(ctx context.Context, request *reqctx.Request) bool {
+	return c.limiter.Max > 0 && inflight.CallOf(ctx) == nil && !request.UsesConnection()
+}
+
+// awaitTurn returns when the reader may start a computation, or another reader has started it. The caller holds mu,
+// which awaitTurn unlocks while it waits.
+func (c *cache) awaitTurn(ctx context.Context, r reader, run *computation) error {
+	if !r.needsTurn {
+		return nil
+	}
+	t := &run.turn
+	if t.ticket == nil {
+		t.ticket = c.limiter.Request(inflight.Foreground)
+	}
+	granted := t.ticket.Granted
+	t.waiters++
+	c.mu.Unlock()
+
+	c.demand.EnforceLimit() // a computation without a reader may hold the only turn
+	began := time.Now()
+	select {
+	case <-granted:
+	case <-run.done:
+	case <-ctx.Done():
+	}
+	c.node.Telemetry.LoadQueueWait(ctx, c.config.Name, time.Since(began))
+
+	c.mu.Lock()
+	t.waiters--
+	if ctx.Err() == nil {
+		return nil
+	}
+	if t.waiters == 0 && !run.begun {
+		t.ticket.Release()
+		t.ticket = nil
+	}
+	return background.Cause(ctx)
+}
