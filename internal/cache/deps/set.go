@@ -83,9 +83,10 @@ type Set struct {
 	err      error
 
 	// Guarded by Index.graph.
-	dependents *edge // the list of edges from the sets that an invalidation must reach
-	holders    int   // how many sets refer to this one, valid or not
-	retained   int64 // the bytes of this set in Index.retained
+	dependents *edge  // the list of edges from the sets that an invalidation must reach
+	holders    int    // how many sets refer to this one, valid or not
+	retained   int64  // the bytes of this set in Index.retained
+	ticket     uint64 // the key of this set in Index.owned
 }
 
 // A recording is what a set needs only until it is sealed.
