@@ -228,3 +228,22 @@ func TestAStaleMirrorAnswersAComputationAtOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestAValueFromAMirrorThatIsTooLargeIsKeptUntilItsInputChanges(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		s := newSite(t, nil, nil)
+		config := mirror.Config[string]{Name: "copy", Prefix: Prefix, Codec: nearcache.String(), MaxBytes: 20_000}
+		m, err := mirror.New(t.Context(), s.client, config)
+		Check(t, err)
+		pages := newPages(t, s.client, "mirrored", joining(m))
+		s.write(t, "large", strings.Repeat("x", 30_000))
+		for _, key := range Numbered("revoked", 5) {
+			time.Sleep(time.Second)
+			keep(t, pages, key, "-")
+			s.write(t, key, "1")
+			deliver()
+			keep(t, pages, key, "1")
+		}
+		Mentions(t, m.Stats().Err, "too large")
+	})
+}

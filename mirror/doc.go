@@ -19,7 +19,7 @@
 //     Len and All wait.
 //   - Fresh, MaxStaleness, Client.Fence, sessions, read-your-writes and monotonic reads work as they do for a cache.
 //   - Only [nearcache.ErrNotFound] means that a key is absent. An outage, a lease, an undecodable value and the byte
-//     limit are other errors. Config.StaleLimit relaxes that for an outage.
+//     limit cause other errors. Config.StaleLimit relaxes that for an outage.
 //   - Items expire at most one round trip after they do in Redis.
 //
 // # Writing
@@ -52,8 +52,10 @@
 //   - While the mirror is behind, reads fail with [nearcache.ErrUnavailable] after Options.RemoteTimeout, unless Redis
 //     answers Get. Len and All fail at once while tracking is down.
 //   - With Config.StaleLimit, default reads instead get the last state at once, up to that age. After a fence, Get
-//     first tries Redis. GetItem and All set Item.Stale and Item.Age. Do not use StaleLimit for a revocation list.
-//   - While the keys exceed Config.MaxBytes (default 64 MiB), all reads fail with [ErrTooLarge]. A mirror never evicts.
+//     first tries Redis. So does a Get in the Compute of a derived value during a scan, so that the value is cached.
+//     GetItem and All set Item.Stale and Item.Age. Do not use StaleLimit for a revocation list.
+//   - While the keys exceed Config.MaxBytes (default 64 MiB), the mirror holds no copy, because it never evicts. Each
+//     Get then asks Redis, and fails with [ErrTooLarge] only without an answer. New, Len, All and Watch always do.
 //   - While a cache holds a key's lease, to load or write it, the key keeps its previous state for MaxStaleness. Reads
 //     of that key and Len then fail with [ErrLeased]: retry them.
 //   - A key reads as an error if its value does not decode, has another version, or is not a string. Len counts that

@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/mirror"
@@ -72,10 +74,64 @@ func TestASmallExcessIsAnOverflow(t *testing.T) {
 			f.set(key, value)
 		}
 		settle()
-		f.wantDown(mirror.ErrTooLarge)
+		f.wantTooLarge()
 		time.Sleep(5 * time.Second)
-		f.wantDown(mirror.ErrTooLarge)
+		f.wantTooLarge()
 	})
+}
+
+// overfilled returns a mirror that is too large. Redis holds the key "k".
+func overfilled(t *testing.T, adjust ...func(*config)) *fixture {
+	f := start(t, items{"k": "v"}, append(adjust, func(c *config) { c.MaxBytes = 20_000 })...)
+	f.set("large", strings.Repeat("x", 30_000))
+	settle()
+	f.wantTooLarge()
+	return f
+}
+
+func TestGetAsksRedisWhileTheMirrorIsTooLarge(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := overfilled(t, staleFor(time.Hour))
+		f.redis.SetLatency(time.Millisecond)
+		for _, key := range Numbered("added", 500) { // for long enough that several scans overflow
+			_ = f.wantError(key, nearcache.ErrNotFound)
+			f.set(key, "v")
+			if item, err := f.GetItem(t.Context(), key); err != nil || item.Source != nearcache.FromRedis || item.Stale {
+				t.Fatalf("%+v, %v", item, err)
+			}
+			settle()
+		}
+		if s := f.Stats(); !errors.Is(s.Err, mirror.ErrTooLarge) {
+			t.Errorf("%+v", s)
+		}
+		if reason := f.client.Health().Reason; !strings.Contains(reason, "too large") {
+			t.Errorf("Health has the reason %q", reason)
+		}
+
+		f.set("leased", l2.NewLease(""), "PX", "60000")
+		_ = f.wantError("leased", mirror.ErrLeased)
+		time.AfterFunc(timeout/2, func() { f.set("leased", "stored") })
+		f.want("leased", "stored")
+
+		Check(t, f.Close(t.Context()))
+		f.wantDown(nearcache.ErrClosed)
+	})
+}
+
+func TestGetFailsIfTheMirrorIsTooLargeAndRedisGivesNoAnswer(t *testing.T) {
+	for name, fault := range map[string]func(*Memory){
+		"down":  (*Memory).Kill,
+		"hangs": func(m *Memory) { m.Freeze(memory.All) },
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			f := overfilled(t, staleFor(time.Hour))
+			fault(f.redis)
+			defer f.redis.Freeze(memory.None)
+			for _, want := range []error{mirror.ErrTooLarge, nearcache.ErrUnavailable} {
+				within(t, timeout, func() { _ = f.wantError("k", want) })
+			}
+		})
+	}
 }
 
 // Redis pushes the keys of all databases. Their names alone exceed the limit of the backlog, so a scan replaces it.

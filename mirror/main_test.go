@@ -120,6 +120,19 @@ func (f *fixture) wantAll(want items, options ...nearcache.ReadOption) {
 func (f *fixture) wantDown(want error) {
 	f.t.Helper()
 	_ = f.wantError("absent", want)
+	f.wantNoList(want)
+}
+
+// wantTooLarge checks that no kind of read answers from the copy.
+func (f *fixture) wantTooLarge() {
+	f.t.Helper()
+	_ = f.wantError("absent", mirror.ErrTooLarge, nearcache.BypassRedis)
+	f.wantNoList(mirror.ErrTooLarge)
+}
+
+// wantNoList checks that Len and All fail.
+func (f *fixture) wantNoList(want error) {
+	f.t.Helper()
 	if n, err := f.Len(f.t.Context()); !errors.Is(err, want) {
 		f.t.Fatalf("Len: %d, %v; want the error %v", n, err, want)
 	}

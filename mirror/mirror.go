@@ -38,8 +38,8 @@ import (
 const DefaultMaxBytes = 64 << 20
 
 var (
-	// ErrTooLarge means that the keys do not fit Config.MaxBytes. All reads fail until a later scan finds that they
-	// fit.
+	// ErrTooLarge means that the keys do not fit Config.MaxBytes. Until a later scan finds that they fit, Len, All
+	// and Watch fail with it. Get asks Redis, and fails with it only if Redis gives no answer.
 	ErrTooLarge = errs.Sentinel("nearcache: the mirror is too large")
 
 	// ErrLeased means that a cache is loading or writing the key, and that its previous state is too old for the read.

@@ -552,8 +552,8 @@ func TestTheByteLimitFailsClearlyAndRecovers(t *testing.T) {
 			settle()
 			grow(f)
 			settle()
-			atOnce(t, func() { f.wantDown(mirror.ErrTooLarge) })
-			Mentions(t, f.wantError("kept", mirror.ErrTooLarge), "MaxBytes", "20000")
+			atOnce(t, func() { f.wantTooLarge() })
+			Mentions(t, f.wantError("kept", mirror.ErrTooLarge, nearcache.BypassRedis), "MaxBytes", "20000")
 			if _, _, end := w.state(); !errors.Is(end, mirror.ErrTooLarge) || f.Stats().Bytes > 20_000 {
 				t.Errorf("the watch ended with %v; %+v", end, f.Stats())
 			}
@@ -561,7 +561,7 @@ func TestTheByteLimitFailsClearlyAndRecovers(t *testing.T) {
 				t.Errorf("New: %v", err)
 			}
 			time.Sleep(10 * time.Second)
-			f.wantDown(mirror.ErrTooLarge)
+			f.wantTooLarge()
 			for key := range numbered(1000, "") {
 				f.do("DEL", Prefix+key)
 			}

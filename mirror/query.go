@@ -138,7 +138,7 @@ func (m *mirror) wait(ctx context.Context, q *query, progress <-chan struct{}, r
 func (m *mirror) awaitFlight(ctx context.Context, q *query, retry *background.Backoff) {
 	if q.flight == nil && ctx.Err() == nil && (q.unasked == nil || retry.Wait(ctx)) {
 		m.locked(func() {
-			if m.broken == nil {
+			if !errors.Is(m.broken, errs.ErrClosed) {
 				q.flight = m.ask(ctx, q.key)
 			}
 		})
@@ -160,7 +160,12 @@ func (m *mirror) attempt(ctx context.Context, q *query, answer func() error) (pr
 	}
 	q.waits, q.fence, q.asks, q.age, q.old = false, false, false, 0, false
 	m.expire(localcache.Now())
-	if err = m.broken; err == nil && q.answered == nil {
+	switch {
+	case errors.Is(m.broken, ErrTooLarge) && q.key != "":
+		err = m.judgeWithoutCopy(q)
+	case m.broken != nil:
+		err = m.broken
+	case q.answered == nil:
 		if err = m.judgeAll(q); err == nil {
 			err = answer()
 		}
@@ -235,6 +240,19 @@ func (m *mirror) judgeAll(q *query) error {
 	}
 	q.waits = !q.last
 	return m.unavailable(cause)
+}
+
+// judgeWithoutCopy handles a read of one key while the mirror is too large, so that only Redis can answer. It returns
+// nil once Redis has answered. The caller holds mu.
+func (m *mirror) judgeWithoutCopy(q *query) error {
+	if q.answered != nil {
+		return nil
+	}
+	q.asks, q.waits = true, !q.last && !q.failed()
+	if err := q.flightErr(); err != nil {
+		return fmt.Errorf("%w; %w", m.broken, m.unavailable(err))
+	}
+	return m.broken
 }
 
 // flightErr returns why the read's own fetches from Redis have given no answer, or nil if it has made none.

@@ -351,7 +351,7 @@ func (m *mirror) overflow() {
 	m.drop(fmt.Errorf("%w: %q needs more than %d bytes for the keys under %q: raise Config.MaxBytes, or delete keys", ErrTooLarge, m.keys.Cache, m.maxBytes, m.keys.Prefix))
 }
 
-// drop empties the mirror. Reads and watches fail with the given error.
+// drop empties the mirror. Watches and reads of the copy fail with the given error.
 func (m *mirror) drop(why error) {
 	m.hitAsOf.Store(int64(unknown))
 	// Count the drop before emptying the table. A hit that has read the old watermark then notices the drop, and does
