@@ -247,3 +247,45 @@ func TestAValueFromAMirrorThatIsTooLargeIsKeptUntilItsInputChanges(t *testing.T)
 		Mentions(t, m.Stats().Err, "too large")
 	})
 }
+
+// scanningSite is mirroredSite with a StaleLimit, during a scan that never ends.
+func scanningSite(t *testing.T) (*site, *pageCache) {
+	s, _, pages := mirroredSite(t, time.Hour, nil)
+	s.Server.Disable("SCAN")
+	s.Cut(memory.Links)
+	s.write(t, "c", "3") // so that the next connection cannot resume
+	time.Sleep(5 * time.Second)
+	return s, pages
+}
+
+// wantStaleAfter reads a page that must be stale, and must take at most the given time.
+func wantStaleAfter(t *testing.T, limit time.Duration, pages *pageCache, key string) {
+	t.Helper()
+	began := time.Now()
+	if item, err := pages.GetItem(t.Context(), key); err != nil || !item.Stale || time.Since(began) > limit {
+		t.Errorf("%s: %+v, %v after %v", key, item, err, time.Since(began))
+	}
+}
+
+func TestAValueFromAMirrorWithAStaleLimitIsKeptDuringAScan(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		s, pages := scanningSite(t)
+		keep(t, pages, "a+d", "1-")
+		s.write(t, "d", "4")
+		deliver()
+		keep(t, pages, "a+d", "14")
+		wantStaleAfter(t, 0, pages, "len") // Len cannot ask Redis
+	})
+}
+
+func TestOnlyOneComputationWaitsForARedisThatHangsDuringAScan(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		s, pages := scanningSite(t)
+		s.Freeze(memory.Data)
+		wantStaleAfter(t, nearcache.DefaultRemoteTimeout/4, pages, "d+e")
+		wantStaleAfter(t, 0, pages, "d+e")
+		s.Freeze(memory.None)
+		deliver()
+		keep(t, pages, "d+e", "--")
+	})
+}

@@ -148,6 +148,9 @@ func (m *mirror) awaitFlight(ctx context.Context, q *query, retry *background.Ba
 			q.answered = f
 		}
 	}
+	if q.flight != nil && q.inputs != nil {
+		m.noteOverdue(q.flight)
+	}
 }
 
 // attempt is one try of await. If the read has to wait, attempt returns a channel that is closed when the mirror has
@@ -229,7 +232,10 @@ func (m *mirror) judgeAll(q *query) error {
 		cause, q.asks = errRescans, true
 	default:
 		untracked := m.scope.checkTracked()
-		if m.servesStale(q, unmarked, untracked != nil || q.failed() || !q.picky && (q.late || m.unanswered)) {
+		failing := untracked != nil || q.failed() || !q.picky && (q.late || m.unanswered)
+		// A derived value with a stale input is not cached. So during a scan, a Compute first asks a working Redis.
+		asksFirst := !failing && q.key != "" && q.prefersCurrent()
+		if !asksFirst && m.servesStale(q, unmarked, failing) {
 			return nil
 		}
 		if cause = cmp.Or(untracked, m.stats.Err, errRescans); !errors.Is(untracked, tracking.ErrNoTracking) {
