@@ -68,6 +68,8 @@
 //   - Each node reads every changed key from its primary.
 //   - A reconnect, FLUSHDB or FLUSHALL starts a new scan of that primary's whole database. A slot move concerns only
 //     that slot, except with FollowReplicas.
+//   - After the first scan, a mirror rests after each slow SCAN, so that a fleet's scans leave Redis room for other
+//     clients. A slow network looks the same. So in a large fleet, even a node that scans alone may take longer.
 //   - Len and All fail during a long scan, so prefer Get in requests. New, Len and All also fail while a new primary
 //     imports its first slot.
 //   - Memory can briefly reach twice MaxBytes. Changed keys that wait to be read take up to MaxBytes more, or 1 MiB.

@@ -132,7 +132,8 @@ func (m *mirror) discover(ctx context.Context, p *plan) (walked bool, listErr, e
 
 // list sends the keys of one primary that the copy lacks.
 func (m *mirror) list(ctx context.Context, p *plan, s *servers.Server, found chan<- []string) (walked bool, err error) {
-	return m.node.Remote.Scanner.List(ctx, s, m.keys.Prefix, p.byServer[s], func(keys []string) (err error) {
+	rivals := func() int { return m.rivals(s) }
+	return m.node.Remote.Scanner.List(ctx, s, m.keys.Prefix, p.byServer[s], rivals, func(keys []string) (err error) {
 		m.locked(func() {
 			if m.advance(); m.coverage.lost.Contains(p.byServer[s]) {
 				err = errOvertaken
@@ -147,6 +148,17 @@ func (m *mirror) list(ctx context.Context, p *plan, s *servers.Server, found cha
 		}
 		return err
 	})
+}
+
+// rivals returns how many scans the other nodes may be running on a server. A fleet loses its connections at once, and
+// its nodes have the same mirrors. But nodes start in turn, so a first scan has no rivals.
+func (m *mirror) rivals(s *servers.Server) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.loaded {
+		return 0
+	}
+	return (m.node.Touch.Nodes(s) - 1) * m.node.Mirrors.Len()
 }
 
 // step does one step of a scan. It reads the keys that have changed and the given listed keys, and advances the

@@ -75,6 +75,9 @@ func (ms *Mirrors) Remove(m *Mirror) {
 	ms.list.Store(new(slices.DeleteFunc(slices.Clone(ms.all()), func(other *Mirror) bool { return other == m })))
 }
 
+// Len returns the number of open mirrors.
+func (ms *Mirrors) Len() int { return len(ms.all()) }
+
 func (ms *Mirrors) all() []*Mirror {
 	if all := ms.list.Load(); all != nil {
 		return *all

@@ -3,6 +3,7 @@
 package touch
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"slices"
@@ -42,7 +43,7 @@ type Reporter struct {
 	keys  []string
 	bytes int
 
-	evictions atomic.Pointer[map[*servers.Server]string] // each server's maxmemory-policy, for Eviction
+	published atomic.Pointer[map[*servers.Server]Policy] // copies of Run's policies, for Eviction and Nodes
 
 	touched, commands, refused atomic.Uint64
 }
@@ -118,7 +119,7 @@ func (r *Reporter) Run(ctx context.Context, pool *servers.Pool) {
 		keys := r.nextRound()
 		_ = servers.Split(keys, pool.Owners(keys), func(s *servers.Server, _ []int, part []string) error {
 			if policy := policies[s]; policy != nil && policy.ByUse && !r.touch(ctx, s.Send, part) {
-				*policy = Policy{name: policy.name, expires: time.Now().Add(refusalTTL)}
+				*policy = Policy{Nodes: policy.Nodes, name: policy.name, expires: time.Now().Add(refusalTTL)}
 			}
 			return nil
 		})
@@ -128,23 +129,29 @@ func (r *Reporter) Run(ctx context.Context, pool *servers.Pool) {
 }
 
 func (r *Reporter) publish(policies map[*servers.Server]*Policy) {
-	names := make(map[*servers.Server]string, len(policies))
+	copies := make(map[*servers.Server]Policy, len(policies))
 	for s, policy := range policies {
 		if policy != nil {
-			names[s] = policy.name
+			copies[s] = *policy
 		}
 	}
-	r.evictions.Store(&names)
+	r.published.Store(&copies)
+}
+
+// policyOf returns the Policy that Run has last read from a server, or the zero Policy.
+func (r *Reporter) policyOf(s *servers.Server) Policy {
+	if policies := r.published.Load(); policies != nil {
+		return (*policies)[s]
+	}
+	return Policy{}
 }
 
 // Eviction returns the maxmemory-policy that Run has last read from a server. It is empty if that is unknown, or there
 // is no maxmemory.
-func (r *Reporter) Eviction(s *servers.Server) string {
-	if names := r.evictions.Load(); names != nil {
-		return (*names)[s]
-	}
-	return ""
-}
+func (r *Reporter) Eviction(s *servers.Server) string { return r.policyOf(s).name }
+
+// Nodes returns how many nodes used a server when Run last asked. It returns a guess until the server has answered.
+func (r *Reporter) Nodes(s *servers.Server) int { return cmp.Or(r.policyOf(s).Nodes, assumedNodes) }
 
 // touch sends TOUCH for keys, and returns false if the server does not allow the command. TOUCH causes no invalidation.
 // A failure is not retried, because keys that are still being read are queued again.
