@@ -44,9 +44,10 @@ func derivedOf(level int) int { return min(level, 2) - 1 }
 
 func (w *world) openDerived(n *node, index int) error {
 	c, err := derived.New(n.client, derived.Config[derivation, int]{
-		Name:    "derived " + strconv.Itoa(index),
-		Timeout: 2 * w.config.LoadTimeout,
-		Compute: func(ctx context.Context, key derivation) (int, error) { return w.compute(ctx, n.id, key) },
+		Name:                      "derived " + strconv.Itoa(index),
+		Timeout:                   2 * w.config.LoadTimeout,
+		MaxConcurrentComputations: w.config.MaxConcurrentLoads,
+		Compute:                   func(ctx context.Context, key derivation) (int, error) { return w.compute(ctx, n.id, key) },
 	})
 	if err == nil {
 		n.derived[index].Store(c)
