@@ -350,7 +350,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the mirror {{ $labels.nearcache_cache }} uses {{ $value | humanizePercentage }} of its MaxBytes"
           description: >-
-            Past the limit, every read of the mirror fails.
+            Past the limit, every Get of the mirror asks Redis, and its other reads fail.
           action: >-
             Raise the mirror's MaxBytes, or delete keys under its prefix.
 
