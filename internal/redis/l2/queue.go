@@ -10,7 +10,15 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/relay"
 )
+
+// MayQueue reports whether a failed deletion may become pending. A relay leaves half of the queue to the program,
+// because the outbox keeps the relay's keys. It uses the other half, because after an outage the queue delivers sooner
+// than the outbox, and this node reads no pending key from Redis.
+func (r *Store) MayQueue(ctx context.Context) bool {
+	return r.PendingDeletions.IsEmpty() || !relay.IsDelivery(ctx) || !r.PendingDeletions.IsHalfFull()
+}
 
 // QueueDelete queues the deletion of a key whose write has failed, but may still reach Redis. It reports false if the
 // queue is full. The key is deleted twice, because one deletion may come too early:
