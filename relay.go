@@ -23,7 +23,8 @@ import (
 type SourceStats struct {
 	Relays int `json:"relays"` // running now
 
-	// OldestAge is the age of the oldest change that waits for these relays, or 0 if no change waits.
+	// OldestAge is the age of the oldest change that waited for these relays at the last reading, or 0 if none waited.
+	// It grows while the next reading is overdue.
 	OldestAge time.Duration `json:"oldest_age_ns"`
 
 	Failures uint64 `json:"failures"`        // failed attempts since Open

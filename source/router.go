@@ -218,11 +218,11 @@ func (r *router) monitor(ctx context.Context) {
 		}
 		pause := r.statusPause()
 		if err == nil {
-			r.member.SetStatus(status)
+			pause = max(pause, min(statusIdleFactor*time.Since(began), queryTimeout))
+			r.member.SetStatusFor(status, pause)
 			// All changes before the oldest pending one have been delivered. status.Oldest may be too late by the
 			// duration of the query, so subtract that.
 			r.noteDeliveredUntil(cmp.Or(status.Oldest, began).Add(-time.Since(began)))
-			pause = max(pause, min(statusIdleFactor*time.Since(began), queryTimeout))
 		}
 		r.note(monitoring, attempt{err: err})
 		_ = background.Pause(ctx, pause)

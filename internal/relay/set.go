@@ -23,6 +23,8 @@ type Member struct {
 
 	set           *Set
 	status        Status
+	statusRead    time.Time
+	statusPause   time.Duration // from statusRead until the relay reads the status again
 	lostTemplates []string
 	err           string
 }
@@ -62,9 +64,7 @@ func (s *Set) Stats() Stats {
 	defer s.mu.Unlock()
 	stats := Stats{Relays: len(s.members), Failures: s.failures}
 	for _, m := range s.members {
-		if !m.status.Oldest.IsZero() {
-			stats.OldestAge = max(stats.OldestAge, time.Since(m.status.Oldest))
-		}
+		stats.OldestAge = max(stats.OldestAge, m.oldestAge())
 		stats.Error = cmp.Or(stats.Error, m.err)
 		stats.Unclaimed += m.status.Unclaimed
 		stats.Problems = append(stats.Problems, m.status.Problems...)
@@ -73,11 +73,24 @@ func (s *Set) Stats() Stats {
 	return stats
 }
 
+// oldestAge returns how long the oldest pending change has waited. The pause between two readings of the status does
+// not count, because the change is usually delivered early in that pause. If the next reading fails or hangs, the age
+// grows again. The caller holds the lock.
+func (m *Member) oldestAge() time.Duration {
+	if m.status.Oldest.IsZero() {
+		return 0
+	}
+	return time.Since(m.status.Oldest) - min(time.Since(m.statusRead), m.statusPause)
+}
+
 // SetStatus records the state of the relay's database.
-func (m *Member) SetStatus(status Status) {
+func (m *Member) SetStatus(status Status) { m.SetStatusFor(status, 0) }
+
+// SetStatusFor is SetStatus for a relay that reads the status again after a pause.
+func (m *Member) SetStatusFor(status Status, pause time.Duration) {
 	m.set.mu.Lock()
 	defer m.set.mu.Unlock()
-	m.status = status
+	m.status, m.statusRead, m.statusPause = status, time.Now(), pause
 }
 
 // SetLostTemplates records a problem for each cache that has lost its last template.
