@@ -65,6 +65,8 @@ type cursor struct {
 	postponed   span             // rows that wait for earlier rows (see order.go); due once no lower ID is due
 	failed      failures
 	hidden      map[int64]bool // recent rows that polls skip, because they have failed or are postponed
+	floors      floors         // how far down the earlier rows of a transaction can lie
+	unsifted    spans          // IDs that the relay has yet to search for small transactions: see sift.go
 
 	checkedAt, auditedAt time.Time
 }
@@ -91,6 +93,9 @@ func (c *cursor) check(last int64, open []writer) {
 	for _, after := range c.writers {
 		lowest = min(lowest, after)
 	}
+	// lowest comes from the previous check. open would not do: it lacks a transaction that has added a row above last,
+	// and has committed before open was read.
+	c.floors.add(floor{above: last, lowest: lowest})
 	writers := make(map[string]int64, len(open))
 	for _, w := range open {
 		switch after, known := c.writers[w.Name]; {
@@ -111,6 +116,7 @@ func (c *cursor) check(last int64, open []writer) {
 	for _, s := range append(c.locked, ended, span{c.checked, last}) {
 		c.due.add(s)
 	}
+	c.unsifted.add(span{ended.after, last})
 	c.checked, c.writers, c.locked, c.checkedAt = last, writers, nil, time.Now()
 }
 
@@ -201,6 +207,16 @@ func (d *spans) size() (ids int64) {
 		ids += s.last - s.after
 	}
 	return ids
+}
+
+func (d *spans) clone() spans { return spans{slices.Clone(d.list), d.turn} }
+
+// above returns the IDs of the set that are higher than id.
+func (d *spans) above(id int64) (higher spans) {
+	for _, s := range d.list {
+		higher.add(span{max(s.after, id), s.last})
+	}
+	return higher
 }
 
 // next returns the span whose turn it is. The set must not be empty.

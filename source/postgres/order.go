@@ -14,7 +14,7 @@ import (
 //   - A row is "blocked" while an earlier row of its transaction waits, or is locked by another relay. The cursor
 //     postpones the row.
 //   - A row is "early" if the backlog below it is too long to search for earlier rows. It is delivered now, and again
-//     after that backlog.
+//     after that backlog. A backlog from before its transaction does not count: see floor.go.
 //   - A row that follows a failed key or an unfinished prefix deletion (a "sweep") is delivered now, and again with the
 //     retries.
 //   - A batch is delivered in stages: see stages.go. A prefix deletion waits in the database: see sql/08_order.sql.
@@ -101,6 +101,9 @@ func (o *Outbox) placesOf(
 			return nil, false, err
 		}
 		backlog = c.backlog(below, waiting, open)
+	}
+	if r.queues[i] == outboxQueue { // floors do not hold for handoffs: many transactions write those of one origin
+		backlog = backlog.above(c.floors.under(ids[0]))
 	}
 	isCertain = backlog.size() <= searchedIDs
 	if !isCertain {

@@ -59,6 +59,7 @@ type Outbox struct {
 
 	format    atomic.Int32 // of the schema; 0 until it is known
 	sweepSeen atomic.Bool  // Status has found a prefix deletion that polls may not see
+	maySelect atomic.Bool  // the relay's role may read the outbox table directly: see sift.go
 
 	conn     *pgx.Conn          // the relay's own connection, while it polls or has a backlog; otherwise nil
 	isPoller bool               // this relay is the one that polls for its service: see Wait
@@ -176,11 +177,15 @@ func (o *Outbox) putBack(ctx context.Context, tx pgx.Tx, changes []source.Change
 // format only rises, except that it falls to steppedFormat after the restore of a backup from before the upgrade.
 func (o *Outbox) checkFormat(ctx context.Context, tx pgx.Tx) error {
 	var format int32 // each format has added one of these objects
-	err := tx.QueryRow(ctx, `SELECT num_nonnulls(to_regclass($1), to_regproc($2), to_regproc($3), to_regproc($4))`, unprepared,
-		o.schema+".outbox", o.schema+".schema_format", o.schema+".relay_look", o.schema+".relay_check").Scan(&format)
+	var maySelect bool
+	err := tx.QueryRow(ctx, `SELECT num_nonnulls(to_regclass($1), to_regproc($2), to_regproc($3), to_regproc($4)),
+			has_table_privilege(to_regclass($1), 'SELECT') IS TRUE`, unprepared,
+		o.schema+".outbox", o.schema+".schema_format", o.schema+".relay_look", o.schema+".relay_check",
+	).Scan(&format, &maySelect)
 	if err != nil {
 		return err
 	}
+	o.maySelect.Store(maySelect)
 	if format == 0 {
 		return fmt.Errorf("the database has no table %s.outbox: run postgres.Install", o.schema)
 	}

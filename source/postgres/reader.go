@@ -114,6 +114,7 @@ type haul struct {
 	hasSavepoint bool
 
 	due       [2]spans // the cursors' new state, applied after the commit
+	unsifted  [2]spans
 	locked    [2][]span
 	postponed [2]span
 	early     [2][]int64 // rows delivered ahead of unread older rows, to deliver again after those
@@ -149,6 +150,7 @@ func (o *Outbox) read(ctx context.Context, r *reader, limit int, use func(pgx.Tx
 	for i := range r.cursors {
 		c := &r.cursors[i]
 		c.due, c.locked = h.due[i], append(c.locked, h.locked[i]...)
+		c.unsifted = h.unsifted[i]
 		c.postpone(h.postponed[i], h.early[i])
 	}
 	if r.noteFailures(&h, time.Since(began)); h.retry == nil {
@@ -159,8 +161,8 @@ func (o *Outbox) read(ctx context.Context, r *reader, limit int, use func(pgx.Tx
 	return h, nil
 }
 
-// fill collects the rows of a batch in h. It takes the newest rows first, so that they do not wait behind another
-// transaction's backlog. The backlog gets at least half of the batch.
+// fill collects the rows of a batch in h. It first takes the newest rows and small transactions, so that they do not
+// wait behind another transaction's backlog. The backlog gets at least half of the batch.
 func (o *Outbox) fill(ctx context.Context, tx pgx.Tx, r *reader, h *haul, limit int) error {
 	sights, err := o.look(ctx, tx, r)
 	if err != nil {
@@ -171,7 +173,10 @@ func (o *Outbox) fill(ctx context.Context, tx pgx.Tx, r *reader, h *haul, limit 
 	}
 	h.sweeps = len(sights) > 2 && len(sights[2].Recent) > 0
 	for i, c := range r.cursors {
-		h.due[i] = spans{slices.Clone(c.due.list), c.due.turn}
+		h.due[i] = c.due.clone()
+		if o.needsSifting(r, i) {
+			h.unsifted[i] = c.unsifted.clone()
+		}
 	}
 	if !r.wasRetry && r.isRetryDue() {
 		return o.fillRetry(ctx, tx, r, h, limit)
@@ -187,6 +192,9 @@ func (o *Outbox) fill(ctx context.Context, tx pgx.Tx, r *reader, h *haul, limit 
 				return err
 			}
 			recent = recent[n:]
+		}
+		if err := o.sift(ctx, tx, r, i, h, goal); err != nil {
+			return err
 		}
 		for range stepsPerBatch {
 			if len(due.list) == 0 || len(h.rows) >= limit {

@@ -1,4 +1,4 @@
--- The functions named relay_ are a relay's whole access to this schema. Each needs the DELETE privilege on the outbox, and no other.
+-- The functions named relay_ are all the access that a relay needs. Each needs the DELETE privilege on the outbox, and no other.
 -- Their parameter held is the IDs of the calling relay's claims.
 --
 -- Only relays of format 2 call relay_register, relay_take, relay_take_sweep, relay_take_prefixes, relay_has_sweep, relay_poll and
