@@ -86,7 +86,7 @@
 //     Two keys are of one kind if the same prefix is their longest match among the templates and claims.
 //   - After a failure, the rest of the relay's batch is sent together.
 //   - Changes that wait for their own service's relay keep only the order of one table's templates. Their scans are not
-//     ordered.
+//     ordered. If that relay takes the rest of a bulk write from the outbox itself, it can deliver that rest first.
 //
 // # Triggers
 //
@@ -123,8 +123,12 @@
 // per service polls every 3 to 50 ms, on its own connection. The others look once per Options.Poll, and one of them
 // takes over within 6 s if the polling relay stops.
 //
-// A backlog or an old snapshot does not stop deliveries, but keys can queue behind a bulk write. Relays work through a
-// backlog in steps of at most 1,000 rows, which shrink after a timeout. Scans and housekeeping run beside deliveries.
+// A backlog or an old snapshot does not stop deliveries. Relays work through a backlog in steps of at most 1,000 rows,
+// which shrink after a timeout. Scans and housekeeping run beside deliveries.
+//
+// A transaction of up to 64 keys passes a backlog of larger transactions. It can still wait with the backlog if the
+// relay's role lacks SELECT on the outbox, or if another service's relay hands its keys over. It is deleted more than
+// once if it overlaps a transaction that writes over 8,192 keys, or if an older writer stays open during the backlog.
 //
 // A poll skips delivered rows, even while an old snapshot such as pg_dump's keeps them. Relays find open writers in
 // pg_locks. When such a transaction ends, they reread the row IDs that were assigned during its lifetime. A relay reads
@@ -133,14 +137,22 @@
 // The benchmarks show that 3 million unclaimed or dead rows slow a delivery by at most a tenth. Draining 1,000,000 rows
 // takes the same time per row as 100,000, and 1.3 times the heap.
 //
+// # Outages of Redis
+//
+// A failed key stays in the outbox. The relay also adds it to its client's pending invalidations, which are delivered
+// sooner after the outage. It fills only half of that queue, and leaves the rest to the program.
+//
+// Once a server has failed to reply, the relay skips it until it answers a read again. So a hanging shard delays the
+// other shards' keys only for the first few timeouts.
+//
 // # Limits
 //
 //   - ALTER COLUMN ... USING, writes that bypass a foreign table, and sessions with session_replication_role = replica
 //     fire no trigger.
 //   - Older minor versions of PostgreSQL refuse to give a watched table a parent. Call unwatch before and watch after
 //     that change, in the same transaction.
-//   - An unresponsive shard of Redis delays each batch with one of its keys by a timeout. While retries fail, a relay
-//     retries about 1,000 keys per second.
+//   - A server that answers reads but holds writes, as under CLIENT PAUSE WRITE, can delay each batch by a timeout.
+//   - While retries fail, a relay retries about 1,000 keys per second.
 //   - One statement checks all triggers. A statement_timeout must leave it enough time: as a rough estimate, 1 ms per
 //     table and 0.2 ms per partition.
 //   - A relay drops a key that a Tagged cache rejects, or on which the cache's tags function panics.
