@@ -127,8 +127,8 @@
 // which shrink after a timeout. Scans and housekeeping run beside deliveries.
 //
 // A transaction of up to 64 keys passes a backlog of larger transactions. It can still wait with the backlog if the
-// relay's role lacks SELECT on the outbox, or if another service's relay hands its keys over. It is deleted more than
-// once if it overlaps a transaction that writes over 8,192 keys, or if an older writer stays open during the backlog.
+// relay's role lacks SELECT on the outbox, or if another service's relay hands its keys over. Relays can repeat its
+// deletions during a bulk write and for a few seconds afterwards, and while an older writer stays open beside a backlog.
 //
 // A poll skips delivered rows, even while an old snapshot such as pg_dump's keeps them. Relays find open writers in
 // pg_locks. When such a transaction ends, they reread the row IDs that were assigned during its lifetime. A relay reads

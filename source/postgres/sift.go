@@ -53,6 +53,9 @@ func (o *Outbox) sift(ctx context.Context, tx pgx.Tx, r *reader, i int, h *haul,
 		if _, _, err := o.takeInOrder(ctx, tx, r, i, ids, h); err != nil {
 			return err
 		}
+		if reached < s.last {
+			break // one long read is enough for a batch
+		}
 	}
 	return nil
 }
