@@ -19,6 +19,9 @@ import (
 
 var orderSeeds = flag.Uint64("order-seeds", 1, "how many schedules each variant of TestOrderUnderRandomSchedules runs")
 
+// bulkRows is the size from which a statement's keys take more than one batch.
+const bulkRows = 600
+
 // A generated is a transaction of the order oracle. Each statement announces prices, and then their pages.
 type generated struct {
 	tx         pgx.Tx
@@ -65,11 +68,11 @@ func (h history) add(keys []string, call int) {
 type writeBeforeQuery struct{ *orderOracle }
 
 func (w writeBeforeQuery) TraceQueryStart(ctx context.Context, _ *pgx.Conn, q pgx.TraceQueryStartData) context.Context {
-	odds := 25
-	if strings.Contains(q.SQL, "relay_writers") { // the relay has read the last ID, but not yet the open transactions
-		odds = 2
-	}
-	if w.isWriting && w.random.IntN(odds) == 0 {
+	switch {
+	case !w.isWriting:
+	case strings.Contains(q.SQL, "relay_writers") && w.random.IntN(2) == 0:
+		w.finishBulkWrite() // the relay has read the last ID, but not yet the open transactions
+	case w.random.IntN(20) == 0:
 		w.write()
 	}
 	return ctx
@@ -130,13 +133,29 @@ func (o *orderOracle) write() {
 		check(o, err)
 		o.open = append(o.open, &generated{tx: tx})
 	}
-	g := o.open[i]
-	sizes := []int{1, 1, 1, 1, 1, 1, 1, 2, 3, 20, 32, 40, 150, 150, 600, 2500}
+	sizes := []int{1, 1, 1, 1, 1, 1, 1, 2, 3, 20, 32, 40, 150, 600, 1100, 2500}
 	size := sizes[o.random.IntN(len(sizes))]
 	if size > o.budget {
 		size = 1
 	}
 	o.budget -= size
+	o.insert(o.open[i], size)
+	if size < bulkRows && o.random.IntN(2) == 0 {
+		o.commit(i)
+	}
+}
+
+// finishBulkWrite adds more rows than a poll reads to an open bulk write, if there is one, and commits it.
+func (o *orderOracle) finishBulkWrite() {
+	isBulk := func(rows rowRange) bool { return rows.last-rows.first+1 >= bulkRows }
+	if i := slices.IndexFunc(o.open, func(g *generated) bool { return slices.ContainsFunc(g.statements, isBulk) }); i >= 0 {
+		o.insert(o.open[i], 150)
+		o.commit(i)
+	}
+}
+
+// insert runs one statement, sometimes in a savepoint that it may roll back.
+func (o *orderOracle) insert(g *generated, size int) {
 	rows := rowRange{o.rows + 1, o.rows + size}
 	o.rows = rows.last
 	statement := fmt.Sprintf(`INSERT INTO prices SELECT generate_series(%d, %d)`, rows.first, rows.last)
@@ -151,9 +170,6 @@ func (o *orderOracle) write() {
 	}
 	_, err := g.tx.Exec(o.Context(), statement)
 	check(o, err)
-	if o.random.IntN(2) == 0 {
-		o.commit(i)
-	}
 }
 
 func (o *orderOracle) commit(i int) {
