@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	windowTime   = 2 * time.Second  // of one measurement
+	windowTime   = time.Second      // of one measurement
 	recoveryTime = 30 * time.Second // from the end of an event until the former level must be back
 )
 
