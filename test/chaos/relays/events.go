@@ -16,7 +16,7 @@ const (
 
 	// One shard hangs for hangTime. The relays may wait for it until noticeTime.
 	hangingShard = 1
-	hangTime     = 5 * time.Second
+	hangTime     = 6 * time.Second
 	noticeTime   = 3 * time.Second
 
 	// A backfill commits its chunks several times as fast as the relays deliver them.
