@@ -52,6 +52,9 @@ type shard struct {
 	mu     sync.Mutex
 	freeAt time.Time     // when the thread will have done all its work
 	worked time.Duration // in total
+
+	lastScan       time.Time     // when the last SCAN arrived
+	longestScanGap time.Duration // between two steps of a scan; it means something only while a single mirror scans
 }
 
 func startRedis(t *testing.T, shards int) *redis {
@@ -172,11 +175,27 @@ func bulk(text string) string { return fmt.Sprintf("$%d\r\n%s\r\n", len(text), t
 func (s *shard) scan(command []string) (reply string, scanned int) {
 	cursor, _ := strconv.Atoi(command[1])
 	count, _ := strconv.Atoi(command[5])
+	s.noteScan(cursor)
 	if left := s.otherKeys/len(s.shards) - cursor; left <= count {
 		keys := s.keys(command[3])
 		return "*2\r\n" + bulk("0") + string(resp.AppendCommand(nil, keys...)), left + len(keys)
 	}
 	return "*2\r\n" + bulk(strconv.Itoa(cursor+count)) + "*0\r\n", count
+}
+
+func (s *shard) noteScan(cursor int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if cursor > 0 {
+		s.longestScanGap = max(s.longestScanGap, time.Since(s.lastScan))
+	}
+	s.lastScan = time.Now()
+}
+
+func (s *shard) scanGap() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.longestScanGap
 }
 
 func (s *shard) keys(pattern string) (keys []string) {
