@@ -117,7 +117,7 @@ type (
 		Value interface{ isValue() } `protobuf_oneof:"value"`
 	}
 	opaqueSetting struct {
-		xxx_hidden_Value interface{ isValue() } `protobuf_oneof:"value"` //nolint:revive,unused // as generated
+		xxx_hidden_Value interface{ isValue() } `protobuf_oneof:"value"` //nolint:unused // as generated
 	}
 )
 
