@@ -197,6 +197,8 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 		return false
 	case h.mayMeetUnusedLease(first, i), h.mayMeetUnusedLease(second, i), h.mayRepeatUnmarked(first, second):
 		return false
+	case h.mayBeDiscardedRefresh(first):
+		return false
 	case !h.redis && (h.passedInQueue(first, second) || h.mayReplaceGeneration(first, second)):
 		return false
 	case h.writesWithin(i, writesFrom, second.began.at) > 0, slices.ContainsFunc(h.items[i].loads, unstored):
@@ -208,6 +210,14 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 	return h.redis || first.node == second.node && !missedFill && !slices.ContainsFunc(h.calls, func(c *call) bool {
 		return c.began.before(second.began) && (len(c.writes) > 0 || !c.ordinary())
 	})
+}
+
+// mayBeDiscardedRefresh reports whether a refresh has run in the background while the tracking table was full. Redis
+// then invalidates unchanged keys, and any invalidation discards a refresh.
+func (h *history) mayBeDiscardedRefresh(l *load) bool {
+	refreshes := h.config.RefreshAhead > 0 || h.config.StaleWhileRevalidate > 0
+	inBackground := l.caller == nil || l.caller.ended.at < l.ended.at
+	return refreshes && inBackground && h.mayBeCrowdedOut(l.node, l.began.at, l.ended.at)
 }
 
 // tiedWithCaller reports whether a load that must end with its caller has returned at the instant at which that caller
