@@ -3,6 +3,7 @@ package leaks
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -73,6 +74,25 @@ func TestAWorkloadThatStopsWorkingFailsTheCheck(t *testing.T) {
 		return nil
 	})
 	wantOnly(t, p.check(t), errNotExercised)
+}
+
+// Two slow loads at a time answer about one batch in twenty, and none in some periods.
+func TestOnlyASlowDatabaseExcusesAnOverloadedWorkload(t *testing.T) {
+	for _, c := range []struct {
+		condition string
+		needs     parts
+		want      error
+	}{
+		{"db_slow", throughput, nil},
+		{"db_slow", database, errNotExercised},
+		{"redis_slow", throughput, errNotExercised},
+		{"hot_writes", throughput, errNotExercised},
+	} {
+		i := slices.IndexFunc(conditions, func(other condition) bool { return other.name == c.condition })
+		p := pair{workload: workload{needs: c.needs}, condition: conditions[i]}
+		allFailed := tally{Failed: 150, SlowQueries: 10, SlowPings: 1, Commands: 1, ForeignWrites: 1}
+		wantOnly(t, p.prove(nil, allFailed), c.want)
+	}
 }
 
 func TestAConditionThatDoesNotBeginFailsTheCheck(t *testing.T) {

@@ -20,6 +20,9 @@ const (
 	items // the keys of the cache "items"
 	haste // servers that answer quickly
 
+	// throughput is a database that keeps up with the workload, although only a few loads may run at once.
+	throughput
+
 	anything = ^parts(0)
 )
 
@@ -101,7 +104,7 @@ var conditions = []condition{
 		held:  func(_ *world, period tally) bool { return period.SlowQueries > 0 && period.AnsweredQueries == 0 },
 	},
 	{
-		name: "db_slow", affects: database, breaks: haste,
+		name: "db_slow", affects: database, breaks: haste | throughput,
 		begin: func(w *world) {
 			invalidateHotKeys(w)
 			w.queryTime.Store(int64(1300 * time.Millisecond))

@@ -68,7 +68,7 @@ var readWorkloads = []workload{
 	reading("FailSafe", batches(onRedis, config{FailSafe: failSafe}, hotKeys)),
 	reading("FailSafe_feed", batches(onRedis, config{FailSafe: failSafe}, feedKeys)),
 	reading("RefreshAhead", batches(onRedis, refreshing, hotKeys)),
-	reading("MaxConcurrentLoads", batches(onRedis, twoLoads, hotKeys)),
+	reading("MaxConcurrentLoads", batches(onRedis, twoLoads, hotKeys)).needing(throughput),
 	reading("RequestScoped", batches(onRedis, config{RequestScoped: true}, hotKeys)),
 	reading("NoMarkers", batches(onRedis, config{NoMarkers: true}, hotKeys, fresh)),
 	reading("SourceLag", batches(onRedis, config{SourceLag: time.Second}, hotKeys)),
