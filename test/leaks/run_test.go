@@ -64,13 +64,14 @@ func (p pair) run(w *world, do call) error {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	gap := cmp.Or(p.gap, defaultGap)
-	n := int(cmp.Or(p.period, defaultPeriod) / gap)
+	timeout := cmp.Or(p.workload.timeout, defaultTimeout)
+	n := int(cmp.Or(p.period, max(defaultPeriod, 2*timeout)) / gap)
 	var m meter
 	var doubts []error
 	for period := range periods {
 		for i := period * n; i < (period+1)*n; i++ {
 			calls.Go(func() {
-				if serve(do, i, cmp.Or(p.workload.timeout, defaultTimeout)) == nil {
+				if serve(do, i, timeout) == nil {
 					w.count(&w.tally.Succeeded)
 				} else {
 					w.count(&w.tally.Failed)

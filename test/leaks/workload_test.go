@@ -34,6 +34,12 @@ func (w workload) within(timeout time.Duration) workload {
 	return w.needing(haste)
 }
 
+// patient returns the workload with a timeout that is enough for two slow loads in a row.
+func (w workload) patient() workload {
+	w.timeout = 5 * time.Second
+	return w
+}
+
 // A call is one request to a service. i counts the requests.
 type call func(ctx context.Context, i int) error
 

@@ -52,9 +52,9 @@ var readWorkloads = []workload{
 	reading("nested_Get", nestedGets),
 	reading("nested_GetMany", nestedBatches),
 	reading("nested_refresh", nestedRefreshes),
-	reading("derived", derivedValues(onRedis, 7)),
+	reading("derived", derivedValues(onRedis, 7)).patient(),
 	reading("derived_feed", derivedValues(onRedis, 1<<30)),
-	reading("derived_Fresh", derivedValues(onRedis, 7, fresh)),
+	reading("derived_Fresh", derivedValues(onRedis, 7, fresh)).patient(),
 
 	reading("hasty_Get", gets(fresh)).within(hasty),
 	reading("hasty_GetMany", batches(onRedis, config{}, hotKeys)).within(hasty),
@@ -82,7 +82,7 @@ var readWorkloads = []workload{
 	reading("bus_GetMany", batches(onBus, config{}, hotKeys)).using(busCache),
 	reading("bus_Fresh", batches(onBus, config{}, hotKeys, fresh)).using(busCache),
 	reading("bus_Load", singleLoads(onBus, config{}, feedKeys)).using(busCache),
-	reading("bus_derived", derivedValues(onBus, 7)).using(busCache),
+	reading("bus_derived", derivedValues(onBus, 7)).using(busCache).patient(),
 	reading("bus_hasty", batches(onBus, config{}, mixedKeys, fresh)).using(busCache).within(hasty),
 }
 
