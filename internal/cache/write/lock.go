@@ -14,15 +14,19 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// lockFleet acquires the item's lock in Redis, so that no other Update of the item runs on any node. The caller
-// releases the lock, even after an error.
+// lockFleet acquires the item's lock in Redis, unless the caller already holds it. No other Update of the item then
+// runs on any node. The caller calls unlockFleet, even after an error.
 //
 // A dirty lock means that its last holder may have changed the database without deleting the key. The key may then hold
 // an older value that a reader has loaded meanwhile, so lockFleet deletes the key if the cache has a loader.
-func (w *Writer) lockFleet(ctx context.Context, key string, lock *l2.Lock) (Failures, error) {
-	for acquired, since := false, localcache.Now(); !acquired; {
+func (w *Writer) lockFleet(ctx context.Context, key string, lock *updateLock) (Failures, error) {
+	acquired := lock.Lock != nil
+	if !acquired {
+		lock.Lock = w.Leases.NewLock(w.Keys.Full(key), w.lockTTL(ctx))
+	}
+	for since := localcache.Now(); !acquired; {
 		var err error
-		if acquired, err = w.awaitLock(ctx, key, lock, since); err != nil {
+		if acquired, err = w.awaitLock(ctx, key, lock.Lock, since); err != nil {
 			return nil, err
 		}
 	}
@@ -39,6 +43,26 @@ func (w *Writer) lockFleet(ctx context.Context, key string, lock *l2.Lock) (Fail
 	}
 	lock.Dirty = false
 	return nil, nil
+}
+
+// lockTTL returns how long a lock must last after its renewal: through one round trip, the call of Store, and the time
+// for which a scope may keep it.
+func (w *Writer) lockTTL(ctx context.Context) time.Duration {
+	ttl := w.LeaseTTL + w.RemoteTimeout
+	if w.keeperOf(ctx).IsOpen() {
+		ttl += maxKept
+	}
+	return ttl
+}
+
+// unlockFleet releases the lock, if there is one, or leaves it to the scope of its transaction.
+func (w *Writer) unlockFleet(ctx context.Context, key string, lock *updateLock) {
+	if lock.Lock != nil && !w.keep(ctx, key, *lock) {
+		lasting, cancel := untilDeadline(ctx)
+		defer cancel()
+		lock.Release(lasting)
+	}
+	*lock = updateLock{}
 }
 
 // crowdedPause keeps waiters from spinning when Redis's tracking table is full, and Redis keeps sending invalidations

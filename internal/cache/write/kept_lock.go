@@ -1,0 +1,110 @@
+package write
+
+import (
+	"context"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/deferral"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+)
+
+// If Store writes in a transaction, the lock of its Update must last until that transaction has ended. Otherwise the
+// next Update could start from a value that is then rolled back, or from the row before the commit. So the Update
+// leaves its lock to the scope of DeferInvalidations, where the scope's next Update of the item finds it.
+
+// maxKept limits how long a scope keeps a lock, counted from its first Update of the item. The database cannot see a
+// deadlock that involves this lock, so only the limit ends one.
+const maxKept = time.Second
+
+// An updateLock is the lock that one Update holds. The zero updateLock holds nothing.
+type updateLock struct {
+	*l2.Lock
+	keepUntil time.Time // zero until Store has written in a transaction
+}
+
+func (l *updateLock) awaitsCommit() bool { return !l.keepUntil.IsZero() }
+
+// renew extends the lock, and reports false if it is lost.
+func (l *updateLock) renew(ctx context.Context) (held bool, err error) {
+	l.Dirty = l.awaitsCommit() // a failed renewal ends the lock, while Redis may hold an uncommitted value
+	held, err = l.Renew(ctx)
+	if held {
+		l.Dirty = false
+	} else {
+		l.keepUntil = time.Time{}
+	}
+	return held, err
+}
+
+// A keptLock is a scope's handle of a lock. The lock itself belongs to the goroutine that runs Writer.hold.
+type keptLock struct {
+	handOver   chan updateLock // yields the lock once, or closes if hold releases it
+	scopeEnded chan bool       // gets the argument of Release
+	done       chan struct{}   // closes when hold returns
+}
+
+// Release implements deferral.Lock.
+func (k *keptLock) Release(accepted bool) (done <-chan struct{}) {
+	k.scopeEnded <- accepted
+	return k.done
+}
+
+// keeperOf returns the scope that keeps this cache's locks for the transaction of ctx. There is none without a loader,
+// because the scope then does not invalidate what Store writes.
+func (w *Writer) keeperOf(ctx context.Context) deferral.Keeper {
+	if w.Store == nil || !w.LoaderInfo.Configured {
+		return deferral.Keeper{}
+	}
+	return deferral.Of(ctx).Keeper(func(other context.Context) bool { return w.Contexts.SameTransaction(ctx, other) })
+}
+
+func (w *Writer) lockName(key string) deferral.LockName {
+	return deferral.LockName{Target: w.DeferredKeys, Key: w.Keys.Full(key)}
+}
+
+// takeKept takes an item's lock back from a scope. It returns the zero updateLock if the scope no longer has it.
+func (w *Writer) takeKept(keeper deferral.Keeper, key string) updateLock {
+	if kept, ok := keeper.Take(w.lockName(key)).(*keptLock); ok {
+		return <-kept.handOver
+	}
+	return updateLock{}
+}
+
+// keep leaves a lock to the scope of ctx. If it reports false, the caller must release the lock. The caller has called
+// Node.Begin.
+func (w *Writer) keep(ctx context.Context, key string, lock updateLock) bool {
+	if !time.Now().Before(lock.keepUntil) {
+		return false
+	}
+	keeper := w.keeperOf(ctx)
+	kept := &keptLock{handOver: make(chan updateLock), scopeEnded: make(chan bool, 1), done: make(chan struct{})}
+	if !keeper.Keep(w.lockName(key), kept) {
+		return false
+	}
+	w.Work.More() // Close must wait, or other nodes would wait until the lock expires
+	go func() {
+		defer w.Work.End()
+		w.hold(lock, kept, keeper)
+	}()
+	return true
+}
+
+// hold owns a kept lock until an Update takes it back, its scope or its time ends, or Close cancels the node's work.
+//
+// If the scope's invalidation is late or lost, Redis may hold a value that was rolled back. hold then releases the lock
+// as dirty, so that the next Update deletes that value.
+func (w *Writer) hold(lock updateLock, kept *keptLock, keeper deferral.Keeper) {
+	defer close(kept.done)
+	limit, cancel := context.WithDeadline(w.Work.WithValues(context.Background()), lock.keepUntil)
+	defer cancel()
+	select {
+	case kept.handOver <- lock:
+		return
+	case accepted := <-kept.scopeEnded:
+		lock.Dirty = !accepted
+	case <-limit.Done():
+		lock.Dirty = lock.Dirty || !keeper.IsOpen() || w.Node.Closed()
+	}
+	close(kept.handOver)
+	lock.Release(context.Background())
+}

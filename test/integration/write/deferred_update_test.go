@@ -1,0 +1,314 @@
+package write_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+// These tests cover Update with a Store that writes in the transaction of DeferInvalidations.
+
+const (
+	keptFor = time.Second            // how long a scope keeps a lock at most
+	noWait  = 100 * time.Millisecond // more than the round trips of a few updates
+)
+
+// An account is one row with a row lock, under READ COMMITTED. It has a Redis, and fails its test after a wrong result.
+type account struct {
+	t       *testing.T
+	server  *Memory
+	balance atomic.Int64
+	rowLock chan struct{}
+}
+
+type accountTx struct {
+	written bool // it also holds the row lock
+	balance int64
+}
+
+func (*accountTx) Rollback() error { return nil }
+
+func newAccount(t *testing.T) *account {
+	return &account{t: t, server: StartMemory(t), rowLock: make(chan struct{}, 1)}
+}
+
+// attempt runs a transaction without a scope of its own, and commits unless do fails.
+func (a *account) attempt(ctx context.Context, do func(context.Context) error) error {
+	tx := new(accountTx)
+	defer func() {
+		if tx.written {
+			<-a.rowLock
+		}
+	}()
+	err := do(context.WithValue(ctx, transactionKey{}, tx))
+	if err == nil && tx.written {
+		a.balance.Store(tx.balance)
+	}
+	return err
+}
+
+func inScope(ctx context.Context, run func(context.Context) error) error {
+	_, err := nearcache.DeferInvalidations(ctx, run)
+	return err
+}
+
+// transact runs a transaction in a scope. Its steps may only fail with errRollback.
+func (a *account) transact(ctx context.Context, steps ...func(context.Context) error) {
+	err := inScope(ctx, func(ctx context.Context) error { return a.attempt(ctx, inTurn(steps...)) })
+	if err != nil && !errors.Is(err, errRollback) {
+		a.t.Error(err)
+	}
+}
+
+func inTurn(steps ...func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		for _, step := range steps {
+			if err := step(ctx); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+func abort(context.Context) error { return errRollback }
+
+func work(d time.Duration) func(context.Context) error {
+	return func(context.Context) error { return takes(d)() }
+}
+
+func (a *account) load(ctx context.Context, _ string) (int64, error) {
+	if tx, ok := ctx.Value(transactionKey{}).(*accountTx); ok && tx.written {
+		return tx.balance, nil
+	}
+	return a.balance.Load(), nil
+}
+
+func (a *account) store(ctx context.Context, _ string, balance int64) error {
+	tx := ctx.Value(transactionKey{}).(*accountTx)
+	if !tx.written {
+		a.rowLock <- struct{}{}
+	}
+	tx.written, tx.balance = true, balance
+	return nil
+}
+
+func (a *account) want(balance int64) {
+	a.t.Helper()
+	if got := a.balance.Load(); got != balance {
+		a.t.Errorf("the row holds %d, want %d", got, balance)
+	}
+}
+
+func wantWithin(t *testing.T, began time.Time, limit time.Duration) {
+	t.Helper()
+	if took := time.Since(began); took > limit {
+		t.Errorf("it took %v, want at most %v", took, limit)
+	}
+}
+
+// An accountNode is 1 ms away from Redis.
+type accountNode struct {
+	*nearcache.Cache[int64]
+	client *nearcache.Client
+	route  *memory.Route
+}
+
+func (a *account) open() accountNode { return a.openWith(nearcache.Config[int64]{Load: a.load}, 0) }
+
+func (a *account) openWith(config nearcache.Config[int64], remoteTimeout time.Duration) accountNode {
+	route := a.server.Server.NewRoute()
+	route.SetLatency(500 * time.Microsecond)
+	client := Open(a.t, nearcache.Options{Prefixes: []string{Prefix}, Redis: route.Option(), RemoteTimeout: remoteTimeout})
+	config.Store = a.store
+	return accountNode{NewCache(a.t, client, config), client, route}
+}
+
+func (n accountNode) add(amount int64) func(context.Context) error {
+	return func(ctx context.Context) error {
+		_, err := n.Update(ctx, "n", func(balance int64, _ bool) (int64, error) { return balance + amount, nil })
+		return err
+	}
+}
+
+func (n accountNode) invalidate(ctx context.Context) error { return n.Invalidate(ctx, "n") }
+
+func TestUpdateOfAChangedItemStartsFromTheTransaction(t *testing.T) {
+	for _, lag := range []time.Duration{0, 2 * time.Second} {
+		RunVirtual(t, fmt.Sprint("a retry, SourceLag ", lag), func(t *testing.T) {
+			a := newAccount(t)
+			n := a.openWith(nearcache.Config[int64]{Load: a.load, SourceLag: lag}, 0)
+			defer wantWithin(t, time.Now(), noWait)
+			Check(t, inScope(t.Context(), func(ctx context.Context) error {
+				_ = a.attempt(ctx, inTurn(n.add(10), abort))
+				return a.attempt(ctx, n.add(10))
+			}))
+			a.want(10)
+		})
+		RunVirtual(t, fmt.Sprint("a statement, SourceLag ", lag), func(t *testing.T) {
+			a := newAccount(t)
+			n := a.openWith(nearcache.Config[int64]{Load: a.load, SourceLag: lag}, 0)
+			statement := func(ctx context.Context) error { return a.store(ctx, "n", 100) }
+			a.transact(t.Context(), n.add(1), statement, n.invalidate, n.add(10))
+			a.want(110)
+		})
+	}
+}
+
+// Only Redis knows the first Update. Another loader of the cache uses the transaction, which must not mislead Update.
+func TestTwoUpdatesWithALoaderOnThePool(t *testing.T) {
+	for _, lag := range []time.Duration{0, 2 * time.Second} {
+		RunVirtual(t, fmt.Sprint("SourceLag ", lag), func(t *testing.T) {
+			a := newAccount(t)
+			onPool := func(context.Context, string) (int64, error) { return a.balance.Load(), nil }
+			n := a.openWith(nearcache.Config[int64]{Load: onPool, SourceLag: lag}, 0)
+			read := func(ctx context.Context) error {
+				_, err := n.GetFunc(ctx, "other", a.load, nearcache.NoStore)
+				return err
+			}
+			a.transact(t.Context(), read, n.add(1), n.add(10))
+			a.want(11)
+		})
+	}
+}
+
+func TestConcurrentTransactionsAllCount(t *testing.T) {
+	joined := func(n accountNode) func(context.Context) error {
+		return func(ctx context.Context) error { return inScope(ctx, n.add(1)) }
+	}
+	for name, addTwo := range map[string]func(accountNode) func(context.Context) error{
+		"one Update":     func(n accountNode) func(context.Context) error { return n.add(2) },
+		"a changed item": func(n accountNode) func(context.Context) error { return inTurn(n.invalidate, n.add(2)) },
+		"joined scopes":  func(n accountNode) func(context.Context) error { return inTurn(joined(n), joined(n)) },
+		"goroutines": func(n accountNode) func(context.Context) error {
+			return func(ctx context.Context) error {
+				first, second := incrementing(ctx, n.Cache), incrementing(ctx, n.Cache)
+				return errors.Join(<-first, <-second)
+			}
+		},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			const requests = 20
+			a := newAccount(t)
+			nodes := []accountNode{a.open(), a.open()}
+			defer wantWithin(t, time.Now(), requests*noWait)
+			Check(t, inScope(t.Context(), func(ctx context.Context) error { // middleware, which must keep no lock
+				var running sync.WaitGroup
+				for i := range requests {
+					running.Go(func() {
+						a.transact(ctx, addTwo(nodes[i%2]), work(10*time.Millisecond), abort)
+						a.transact(ctx, addTwo(nodes[i%2]), work(10*time.Millisecond))
+					})
+				}
+				running.Wait()
+				return nil
+			}))
+			a.want(2 * requests)
+		})
+	}
+}
+
+// The second transaction has its own scope inside the first one's. The timeouts are shorter than the first transaction.
+func TestTransactionOnAGoroutineWaitsForItsParent(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		a := newAccount(t)
+		n := a.openWith(nearcache.Config[int64]{Load: a.load, LoadTimeout: noWait}, noWait)
+		var child sync.WaitGroup
+		start := func(ctx context.Context) error {
+			child.Go(func() { a.transact(ctx, n.add(10)) })
+			return nil
+		}
+		a.transact(t.Context(), n.add(1), start, work(keptFor-noWait))
+		child.Wait()
+		a.want(11)
+	})
+}
+
+func TestScopeKeepsALockForOneSecond(t *testing.T) {
+	for _, repeats := range []int64{0, 10} {
+		RunVirtual(t, fmt.Sprint(repeats, " further updates"), func(t *testing.T) {
+			a := newAccount(t)
+			own, other := a.open(), a.open()
+			Check(t, inScope(t.Context(), func(ctx context.Context) error {
+				Check(t, a.attempt(ctx, own.add(1)))
+				var waiter sync.WaitGroup
+				defer waiter.Wait()
+				waiter.Go(func() {
+					defer wantWithin(t, time.Now(), keptFor+noWait)
+					a.transact(t.Context(), other.add(100))
+				})
+				for range repeats {
+					Check(t, a.attempt(ctx, inTurn(work(300*time.Millisecond), own.add(1))))
+				}
+				return nil
+			}))
+			a.want(101 + repeats)
+		})
+	}
+}
+
+// The waiter gets the lock before the commit, and needs the uncommitted value in Redis.
+func TestUpdateBesideASlowTransactionCounts(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		a := newAccount(t)
+		own, other := a.open(), a.open()
+		var slow sync.WaitGroup
+		slow.Go(func() { a.transact(t.Context(), own.add(1), work(3*keptFor)) })
+		a.transact(t.Context(), work(noWait), other.add(10))
+		slow.Wait()
+		a.want(11)
+	})
+}
+
+func TestRolledBackUpdateLeavesNoLockAndNoValue(t *testing.T) {
+	type request struct {
+		accountNode
+		cancel func()
+	}
+	for name, ending := range map[string]struct {
+		do    func(context.Context, request)
+		delay time.Duration
+	}{
+		"error":  {do: func(context.Context, request) {}},
+		"panic":  {do: func(context.Context, request) { panic(errRollback) }},
+		"cancel": {do: func(_ context.Context, r request) { r.cancel() }},
+		"panic of the next Update": {do: func(ctx context.Context, r request) {
+			_, _ = r.Update(ctx, "n", func(int64, bool) (int64, error) { panic(errRollback) })
+		}},
+		"Close of the cache":  {do: func(ctx context.Context, r request) { _ = r.Close(ctx) }},
+		"Close of the client": {func(ctx context.Context, r request) { _ = r.client.Close(ctx) }, keptFor},
+		"Close without time": {do: func(ctx context.Context, r request) {
+			r.cancel()
+			_ = r.client.Close(ctx)
+		}},
+		"Redis hangs": {
+			func(_ context.Context, r request) { r.route.Freeze(memory.All) }, nearcache.DefaultRemoteTimeout,
+		},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			a := newAccount(t)
+			own, other := a.open(), a.open()
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			defer wantWithin(t, time.Now(), ending.delay+noWait)
+			func() {
+				defer func() { _ = recover() }()
+				a.transact(ctx, own.add(1), func(ctx context.Context) error {
+					ending.do(ctx, request{own, cancel})
+					return errRollback
+				})
+			}()
+			own.route.Freeze(memory.None)
+			a.transact(t.Context(), other.add(10))
+			a.want(10)
+		})
+	}
+}
