@@ -17,6 +17,8 @@ type counter struct{ delivered int }
 
 func (*counter) AppendSlots(slots []Slot, name string) []Slot { return append(slots, SlotOfName(name)) }
 
+func (*counter) MaySendTwice(string) bool { return true }
+
 func (c *counter) Deliver(_ context.Context, names []string, _ bool) error {
 	c.delivered += len(names)
 	return nil
