@@ -1,0 +1,169 @@
+package write_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/derived"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+const (
+	missingScope    = "an invalidation inside DeferInvalidations"
+	uncommittedLoad = "caches what it reads in its caller's transaction"
+)
+
+// openCounting opens a node. wantLogged checks how often that node has logged the message so far.
+func openCounting(t *testing.T, message string) (client *nearcache.Client, wantLogged func(times int)) {
+	options, logs := OptionsFor(StartRedis(t)), new(Logs)
+	options.Logger = logs.Logger()
+	return Open(t, options), func(times int) {
+		t.Helper()
+		if got := strings.Count(logs.String(), message); got != times {
+			t.Errorf("%q is logged %d times, want %d:\n%s", message, got, times, logs)
+		}
+	}
+}
+
+func TestInvalidationWithoutItsScopeIsLoggedOnce(t *testing.T) {
+	calls := deferredCalls()
+	clearAll := func(ctx context.Context, _ *nearcache.Client, c scopedCache) error {
+		_, err := c.Clear(ctx, nearcache.BulkOptions{})
+		return err
+	}
+	calls["Clear"], calls["tagged Clear"] = deferredCall{false, clearAll}, deferredCall{true, clearAll}
+	calls["InvalidatePrefix"] = deferredCall{false, func(ctx context.Context, c *nearcache.Client, _ scopedCache) error {
+		return c.InvalidatePrefix(ctx, Prefix)
+	}}
+	for name, c := range calls {
+		for _, situation := range []string{"no scope", "an ended scope", "no loader"} {
+			RunVirtual(t, name+"/"+situation, func(t *testing.T) {
+				client, wantLogged := openCounting(t, missingScope)
+				db, outer := new(table), t.Context()
+				config, warnings := db.config(), 1
+				switch situation {
+				case "an ended scope":
+					db.commit(t, func(ctx context.Context) error {
+						outer = ctx
+						return nil
+					})
+				case "no loader":
+					config.Load, warnings = nil, 0
+				}
+				cache := openScoped(t, client, c.isTagged, config)
+				db.commit(t, func(context.Context) error {
+					return errors.Join(c.call(outer, client, cache), c.call(outer, client, cache))
+				})
+				wantLogged(warnings)
+			})
+		}
+	}
+}
+
+func TestCorrectInvalidationsAreNotLogged(t *testing.T) {
+	for name, c := range deferredCalls() {
+		RunVirtual(t, name, func(t *testing.T) {
+			client, wantLogged := openCounting(t, missingScope)
+			db := new(table)
+			cache := openScoped(t, client, c.isTagged, db.config())
+			invalidate := func(ctx context.Context) error { return c.call(ctx, client, cache) }
+			db.commit(t, func(ctx context.Context) error {
+				otherRequest := make(chan error)
+				go func() { otherRequest <- invalidate(t.Context()) }()
+				_, err := db.transact(t.Context(), func(ctx context.Context) error { // an independent transaction
+					return invalidate(ctx)
+				})
+				return errors.Join(err, <-otherRequest, invalidate(ctx), inScope(ctx, invalidate))
+			})
+			Check(t, invalidate(t.Context()))
+			wantLogged(0)
+		})
+	}
+
+	RunVirtual(t, "Store and Remove commit by themselves", func(t *testing.T) {
+		client, wantLogged := openCounting(t, missingScope)
+		db := new(table)
+		config := db.config()
+		config.Store = db.store
+		config.Remove = func(ctx context.Context, key string) error { return db.store(ctx, key, "removed") }
+		audits := NewCache(t, client, config)
+		db.commit(t, func(context.Context) error {
+			return errors.Join(audits.Set(t.Context(), "1", "new"), audits.Delete(t.Context(), "2"))
+		})
+		wantLogged(0)
+	})
+}
+
+func TestCachedLoadInATransactionIsLoggedOnce(t *testing.T) {
+	for name, isTagged := range map[string]bool{"Cache": false, "Tagged": true} {
+		RunVirtual(t, name, func(t *testing.T) {
+			client, wantLogged := openCounting(t, uncommittedLoad)
+			db := new(table)
+			cache := openScoped(t, client, isTagged, db.config())
+			wantRow(t.Context(), t, cache, "hit", "old")
+			db.commit(t, func(ctx context.Context) error {
+				wantRow(ctx, t, cache, "hit", "old")
+				wantRow(ctx, t, cache, "unstored", "old", nearcache.NoStore)
+				Check(t, cache.Invalidate(ctx, "changed"))
+				wantRow(ctx, t, cache, "changed", "old")
+				_, err := cache.GetFunc(ctx, "from the pool", Always("old"))
+				wantLogged(0)
+
+				wantRow(ctx, t, cache, "1", "old")
+				wantRow(ctx, t, cache, "2", "old")
+				wantLogged(1)
+				return err
+			})
+		})
+	}
+}
+
+func TestCachedComputationInATransactionIsLoggedOnce(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		client, wantLogged := openCounting(t, uncommittedLoad)
+		db := new(table)
+		users := NewCache(t, client, stringConfig{Load: Always("user")})
+		Warm(t, users, "input", "user")
+		pages, err := derived.New(client, derived.Config[string, string]{
+			Name: "pages",
+			Compute: func(ctx context.Context, key string) (string, error) {
+				if _, err := users.Get(ctx, "input"); err != nil {
+					return "", err
+				}
+				return db.load(ctx, key)
+			},
+		})
+		Check(t, err)
+		read := func(ctx context.Context, key string, options ...nearcache.ReadOption) error {
+			_, err := pages.Get(ctx, key, options...)
+			return err
+		}
+		Check(t, read(t.Context(), "1"))
+		db.commit(t, func(ctx context.Context) error { return read(ctx, "2", nearcache.NoStore) })
+		wantLogged(0)
+		db.commit(t, func(ctx context.Context) error { return errors.Join(read(ctx, "3"), read(ctx, "4")) })
+		wantLogged(1)
+	})
+}
+
+func TestUpdateInATransactionIsLoggedOnce(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		client, wantLogged := openCounting(t, "FOR UPDATE")
+		db := new(table)
+		config := db.config()
+		config.Store = db.store
+		cache := NewCache(t, client, config)
+		update := func(ctx context.Context) error {
+			_, err := cache.Update(ctx, "1", func(row string, _ bool) (string, error) { return row + "!", nil })
+			return err
+		}
+		Check(t, inScope(t.Context(), update)) // Store commits by itself
+		wantLogged(0)
+		db.commit(t, update)
+		db.commit(t, update)
+		wantLogged(1)
+	})
+}
