@@ -15,6 +15,8 @@ func TestGuide(t *testing.T) {
 		"messages_test.go", "recipes_test.go", "stalls_test.go", "values_test.go")
 }
 
+func TestShapesOfTransactions(t *testing.T) { testPages(t, "guide", "shapes_test.go") }
+
 func TestAdopting(t *testing.T) { testPages(t, "adopting", "adopting_test.go") }
 
 // testPages runs test files from testdata against the code of a group in snippetPages. The tests can read those pages.

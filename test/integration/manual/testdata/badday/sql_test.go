@@ -101,6 +101,22 @@ func guideRename(w *world) recipe {
 	return w.commitAndDelete("new", func(ctx context.Context) error { return rename(ctx, id, "new") })
 }
 
+func explicitCommit(w *world) recipe {
+	return w.commitAndDelete("new", func(ctx context.Context) error { return renameAndCommit(ctx, id, "new") })
+}
+
+func joinedRename(w *world) recipe {
+	return w.commitAndDelete("new", func(ctx context.Context) error {
+		return withTransaction(ctx, func(ctx context.Context) error { return renameInContext(ctx, id, "new") })
+	})
+}
+
+func lockedRow(w *world) recipe {
+	return w.commitAndDelete("new", func(ctx context.Context) error {
+		return changeName(ctx, id, func(string) string { return "new" })
+	})
+}
+
 // The platform may freeze the node after the response. So unless Redis is down, the handler leaves no work behind.
 func frozenHandler(w *world) recipe {
 	w.openUsers()
