@@ -54,12 +54,20 @@ type node struct {
 	network *network
 	alive   context.Context
 	die     context.CancelFunc
+	loads   gauge
+}
+
+func (n *node) peakLoads() int {
+	if l, ok := n.Cache.(*layered); ok {
+		return max(n.loads.peak(), l.outerLoads.peak())
+	}
+	return n.loads.peak()
 }
 
 // Run serves the requests of a service on one side. Call it inside a testing/synctest bubble.
 func Run(t *testing.T, s service.Service, side Side) *Log {
 	f := &fleet{t: t, service: s, side: side, redis: nearcachetest.NewRedis(t), log: &Log{service: s}}
-	f.source = newSource(s, f.log)
+	f.source = newSource(t, s, f.log)
 	for number := range s.Nodes {
 		f.nodes = append(f.nodes, f.open(number))
 	}
@@ -78,6 +86,9 @@ func Run(t *testing.T, s service.Service, side Side) *Log {
 		n.Close()
 	}
 	synctest.Wait()
+	for _, n := range f.nodes {
+		f.log.PeakLoads = max(f.log.PeakLoads, n.peakLoads())
+	}
 	f.log.Leaks = libraryGoroutines()
 	time.Sleep(time.Minute) // some releases leak a probe for a while, which would make the bubble panic
 	return f.log
@@ -96,6 +107,8 @@ func (f *fleet) open(number int) *node {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(n.alive, cancel)()
+		n.loads.add(1)
+		defer n.loads.add(-1)
 		return f.source.load(ctx, number, keys)
 	}
 	cache, err := f.side(f.service, option, load)
@@ -137,6 +150,14 @@ func (f *fleet) disturb() {
 		f.onNetworks((*network).disconnect)
 		time.Sleep(e.Lasts)
 		f.onNetworks((*network).reconnect)
+	case service.SlowRedis:
+		f.onNetworks(func(n *network) { n.setRoundTrip(e.Delay) })
+		time.Sleep(e.Lasts)
+		f.onNetworks(func(n *network) { n.setRoundTrip(f.service.RoundTrip) })
+	case service.FlushedRedis:
+		if err := f.flushRedis(); err != nil {
+			f.t.Errorf("flush Redis: %v", err)
+		}
 	case service.LateTracking:
 		f.onNetworks(func(n *network) { n.delayTracking(e.Delay) })
 		time.Sleep(e.Lasts)
@@ -149,6 +170,15 @@ func (f *fleet) disturb() {
 			f.serve(service.Request{At: f.log.now(), Kind: service.Delete, Keys: []int{key}})
 		}
 	}
+}
+
+func (f *fleet) flushRedis() error {
+	admin, err := rueidis.NewClient(f.redis.Option())
+	if err != nil {
+		return err
+	}
+	defer admin.Close()
+	return admin.Do(f.t.Context(), admin.B().Flushall().Build()).Error()
 }
 
 func (f *fleet) onNetworks(do func(*network)) {

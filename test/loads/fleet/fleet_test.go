@@ -46,6 +46,7 @@ func TestSourceAndEvents(t *testing.T) {
 		{"healthy", func(*service.Service) {}, 0, 3, 100 * ms},
 		{"stored", func(s *service.Service) { s.StoredPercent = 100 }, 0, 0, 0},
 		{"pool", limited(service.Pool), 1, 3, 250 * ms},
+		{"pool of database/sql", limited(service.SQLPool), 1, 3, 250 * ms},
 		{"enough cores", cores(4), 0, 3, 100 * ms},
 		{"shared cores", cores(2), 0, 3, 140 * ms},
 		{"too few cores", cores(1), 3, 3, 250 * ms},
@@ -57,6 +58,10 @@ func TestSourceAndEvents(t *testing.T) {
 		}, 1, 3, 100 * ms},
 		{"slow source", event(service.Event{Kind: service.SlowSource, Lasts: 15 * ms, Factor: 2}), 0, 3, 200 * ms},
 		{"pause", event(service.Event{Kind: service.RedisPause, Lasts: 50 * ms}), 0, 3, 140 * ms},
+		{"slow Redis", event(service.Event{Kind: service.SlowRedis, Lasts: time.Second, Delay: 5 * ms}), 0, 3, 110 * ms},
+		{"flushed Redis", func(s *service.Service) {
+			s.StoredPercent, s.Event = 100, service.Event{Kind: service.FlushedRedis, At: 18 * ms}
+		}, 0, 2, 100 * ms},
 		{"locked source", event(service.Event{Kind: service.LockedSource, Lasts: 50 * ms}), 0, 3, 140 * ms},
 		{"broken rows", event(service.Event{Kind: service.BrokenRows, Rows: 2}), 2, 3, 100 * ms},
 		{"killed node", event(service.Event{Kind: service.KilledNode, At: 115 * ms}), 2, 3, 100 * ms},

@@ -16,7 +16,8 @@ import (
 
 // A Log holds the calls and queries of one run. Read it after the run.
 type Log struct {
-	Leaks []string // see service.Result
+	Leaks     []string // see service.Result
+	PeakLoads int      // see service.Result
 
 	service        service.Service
 	start          time.Time
@@ -97,7 +98,9 @@ func (l *Log) Tally(from, until time.Duration) service.Tally {
 // Result sums up a run whose requests arrived for that long.
 func (l *Log) Result(seed uint64, length time.Duration) service.Result {
 	const parts = 10
-	r := service.Result{Seed: seed, Tally: l.Tally(0, Forever), Failures: make(map[string]int), Leaks: l.Leaks}
+	r := service.Result{
+		Seed: seed, Tally: l.Tally(0, Forever), Failures: make(map[string]int), Leaks: l.Leaks, PeakLoads: l.PeakLoads,
+	}
 	for part := range time.Duration(parts) {
 		until := (part + 1) * length / parts
 		if part == parts-1 {

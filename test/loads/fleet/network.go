@@ -18,10 +18,10 @@ type dialFunc = func(context.Context, string, *net.Dialer, *tls.Config) (net.Con
 // nearcachetest.Faults cannot take its place: it has no latency, and connects no plain client to the in-memory Redis.
 type network struct {
 	dialRedis dialFunc
-	roundTrip time.Duration
 
 	mu            sync.Mutex
 	connections   []*connection
+	roundTrip     time.Duration
 	pausedUntil   time.Time
 	trackingDelay time.Duration
 	disconnected  bool
@@ -44,6 +44,12 @@ func (n *network) dial(ctx context.Context, address string, dialer *net.Dialer, 
 	c := &connection{Conn: server, network: n}
 	n.connections = append(n.connections, c)
 	return c, nil
+}
+
+func (n *network) setRoundTrip(roundTrip time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.roundTrip = roundTrip
 }
 
 // pause holds back all commands for a while.

@@ -5,6 +5,7 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -17,16 +18,17 @@ import (
 
 var (
 	seeds    = flag.String("seeds", "1,3,4", "the seeds to run, with commas")
+	cells    = flag.String("cells", "derived-flushed-varying-0.7", "the cells to run, with commas")
 	sideName = flag.String("side", "", "cache-aside or per-request; any other name runs the library")
 	defaults = flag.Bool("defaults", false, "leave the limits of loads at their defaults")
 	always   = flag.Bool("always-invalidates", false, "invalidate even after a write that got no connection")
 	recovery = flag.Bool("recovery", false, "also run each seed without its event")
-	results  = flag.String("results", "", "the folder that gets a file SEED.json for each seed")
-	trace    = flag.String("trace", "", "the file that gets the calls and queries of the last seed")
+	results  = flag.String("results", "", "the folder that gets a file NAME.json for each seed or cell")
+	trace    = flag.String("trace", "", "the file that gets the calls and queries of the last seed or cell")
 )
 
 // TestSeeds is the program of one side: testing/synctest needs a test. The command test/loads sets its flags, and
-// copies no other test into a release. Without flags, the test shows that a few services run and get the right values.
+// copies no other test file into a release. Without flags, the test shows that a few services get the right values.
 func TestSeeds(t *testing.T) {
 	side := fleet.Library(nearcache.Options{})
 	switch *sideName {
@@ -60,11 +62,34 @@ func TestSeeds(t *testing.T) {
 					WithoutEvent: run(t, s.WithoutEvent(), side).Tally(settled, fleet.Forever),
 				}
 			}
-			encoded, err := json.Marshal(result)
-			if err != nil {
-				t.Fatal(err)
+			writeResult(t, name, result)
+		})
+	}
+}
+
+// TestCells is the same program for the capacity table. There, the side per-request has a pool in place of the limit.
+func TestCells(t *testing.T) {
+	table := service.Cells()
+	side, serviceOf := fleet.Library(nearcache.Options{RemoteTimeout: service.CellDeadline / 2}), service.Cell.Limited
+	if *sideName == "per-request" {
+		side, serviceOf = fleet.PerRequest, service.Cell.Pooled
+	}
+	for name := range strings.SplitSeq(*cells, ",") {
+		i := slices.IndexFunc(table, func(c service.Cell) bool { return c.String() == name })
+		if i < 0 {
+			t.Fatalf("there is no cell %q", name)
+		}
+		t.Run(name, func(t *testing.T) {
+			log := run(t, serviceOf(table[i]), side)
+			if *trace != "" {
+				write(t, *trace, []byte(log.Trace()))
 			}
-			write(t, filepath.Join(*results, name+".json"), encoded)
+			if *results == "" {
+				return
+			}
+			result := log.Result(0, service.CellLength)
+			result.Tally = log.Tally(service.CellWarmUp, fleet.Forever)
+			writeResult(t, name, result)
 		})
 	}
 }
@@ -73,6 +98,15 @@ func run(t *testing.T, s service.Service, side fleet.Side) (log *fleet.Log) {
 	t.Helper()
 	virtualtime.Test(t, func(t *testing.T) { log = fleet.Run(t, s, side) })
 	return log
+}
+
+func writeResult(t *testing.T, name string, result service.Result) {
+	t.Helper()
+	encoded, err := json.Marshal(result)
+	if err != nil {
+		t.Fatal(err)
+	}
+	write(t, filepath.Join(*results, name+".json"), encoded)
 }
 
 func write(t *testing.T, path string, data []byte) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"testing"
 	"time"
 
 	"github.com/go-nearcache/nearcache/test/loads/service"
@@ -18,11 +19,14 @@ type source struct {
 	log       *Log
 }
 
-func newSource(s service.Service, log *Log) *source {
+func newSource(t *testing.T, s service.Service, log *Log) *source {
 	limits := slices.Repeat([]limit{newLimit(s.Source)}, s.Nodes)
-	if s.Source.Limit == service.NodePool {
-		for node := range limits {
+	for node := range limits {
+		switch s.Source.Limit {
+		case service.NodePool:
 			limits[node] = newLimit(s.Source)
+		case service.SQLPool:
+			limits[node] = newSQLPool(t, s.Source.Capacity)
 		}
 	}
 	return &source{service: s, limits: limits, processor: newProcessor(s.Source.Capacity), log: log}

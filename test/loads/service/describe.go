@@ -81,7 +81,7 @@ func (s Source) String() string {
 	switch s.Limit {
 	case Pool:
 		p.add("pool of %d", s.Capacity)
-	case NodePool:
+	case NodePool, SQLPool:
 		p.add("pool of %d on each node", s.Capacity)
 	case Cores:
 		p.add("queries share %d cores", s.Capacity)
@@ -151,6 +151,10 @@ func (e Event) String() string {
 		return fmt.Sprintf("at %v, %d hot row(s) are invalidated, and then fail to load", e.At, e.Rows)
 	case RedisOutage:
 		return fmt.Sprintf("at %v Redis is down for %v", e.At, e.Lasts)
+	case SlowRedis:
+		return fmt.Sprintf("at %v a round trip to Redis takes %v, for %v", e.At, e.Delay, e.Lasts)
+	case FlushedRedis:
+		return fmt.Sprintf("at %v Redis is flushed", e.At)
 	case LateTracking:
 		return fmt.Sprintf("at %v the tracking connections are %v behind, for %v", e.At, e.Delay, e.Lasts)
 	default:

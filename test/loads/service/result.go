@@ -2,14 +2,17 @@ package service
 
 import "time"
 
-// A Result is what one side made of one seed. The sides are separate programs, and exchange results as JSON.
+// A Result is what one side made of one seed or cell. The sides are separate programs, and exchange results as JSON.
 type Result struct {
-	Seed uint64
+	Seed uint64 // 0 for a cell
 	Tally
 	Timeline []Tally        // by the start of each read and query, in equal parts of Traffic.Length
 	Failures map[string]int // failed reads by cause
 	Leaks    []string       // the stack of each goroutine of the library that outlived Close
 	Recovery *Recovery      // nil unless it was asked for, and the service settles
+
+	// PeakLoads is the most calls of the source, or of an outer cache's loader or Compute, that a node has run at once.
+	PeakLoads int
 }
 
 // A Recovery compares two runs of a seed, from Service.SettledAt on.

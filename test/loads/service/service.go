@@ -9,7 +9,7 @@ import (
 )
 
 // A Service is a fleet of nodes with one source and at most one event. It has one cache, and a second cache for a
-// LockedTable.
+// LockedTable or for a Nested or Derived workload.
 type Service struct {
 	Nodes     int
 	RoundTrip time.Duration // to Redis
@@ -37,6 +37,7 @@ type Service struct {
 	// AlwaysInvalidates makes an Update invalidate even if it got no connection.
 	AlwaysInvalidates bool
 
+	Workload Workload // only a Cell sets it
 	Source   Source
 	Traffic  Traffic
 	Event    Event
@@ -61,7 +62,7 @@ type Source struct {
 	Window   time.Duration // of a rate limit
 }
 
-// A Limit says what a source does under pressure. All nodes share the limit, except a NodePool.
+// A Limit says what a source does under pressure. All nodes share the limit, except a NodePool and a SQLPool.
 type Limit int
 
 // These are the limits.
@@ -73,6 +74,7 @@ const (
 	OncePerKey        // a query fails while another one has one of its keys, as a token refresh does
 	NodePool          // a query waits for one of its node's connections
 	Cores             // the running queries share the cores, and slow each other down
+	SQLPool           // a NodePool of database/sql, which serves the waiting queries in random order
 )
 
 // Traffic holds the parameters from which the requests were drawn.
@@ -127,14 +129,14 @@ type Event struct {
 	Kind      EventKind
 	At, Lasts time.Duration
 	Factor    int           // of SlowSource
-	Delay     time.Duration // of LateTracking
+	Delay     time.Duration // of LateTracking and SlowRedis
 	Rows      int           // of DeletedRows and BrokenRows: the first keys
 }
 
 // An EventKind says what an event does.
 type EventKind int
 
-// These are the kinds of events. Only fixed scenarios use LateTracking.
+// These are the kinds of events. No seed has LateTracking, SlowRedis or FlushedRedis.
 const (
 	NoEvent      EventKind = iota
 	SlowSource             // queries that begin during the event take Factor times as long
@@ -148,6 +150,8 @@ const (
 	LockedSource           // all queries and writes hang, and keep their connections
 	DeletedRows            // some rows are deleted for good, and invalidated once
 	BrokenRows             // some rows are invalidated once, and their queries fail from then on
+	SlowRedis              // each round trip to Redis takes Delay
+	FlushedRedis           // Redis loses all keys once
 )
 
 // Covers reports whether the event is of this kind and in force at that time.
