@@ -76,8 +76,13 @@ func (c comparison) describeLost(p *page, title string, indexes []int) {
 func (c comparison) details() string {
 	var p page
 	c.describeSeed(&p, 0)
-	length := service.Generate(c.subject.results[0].Seed).Traffic.Length
-	for _, s := range c.sides() {
+	describeRuns(&p, c.sides(), service.Generate(c.subject.results[0].Seed).Traffic.Length)
+	return p.String()
+}
+
+// describeRuns shows the timeline and the failures of each side's only result.
+func describeRuns(p *page, sides []side, length time.Duration) {
+	for _, s := range sides {
 		r := s.results[0]
 		p.line("\n%s, traced in %s", s.name, s.trace)
 		p.line("  from\t%s", tallyHeader)
@@ -91,7 +96,6 @@ func (c comparison) details() string {
 			p.line("  outlives Close: %s", stack)
 		}
 	}
-	return p.String()
 }
 
 func (c comparison) describeSeed(p *page, index int) {

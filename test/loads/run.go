@@ -14,11 +14,34 @@ import (
 	"github.com/go-nearcache/nearcache/test/loads/service"
 )
 
-// A side has one result for each seed, in the order of the seeds.
+// A side has one result for each service of a suite, in the same order.
 type side struct {
 	name    string
 	results []service.Result
 	trace   string // the file, if one was asked for
+}
+
+// A suite names the services that all sides run.
+type suite struct {
+	test  string // of package fleet
+	kind  string // "seeds" or "cells", which is also the test's flag for the names
+	names []string
+}
+
+func seedSuite(first, count uint64) suite {
+	s := suite{test: "TestSeeds", kind: "seeds"}
+	for i := range count {
+		s.names = append(s.names, strconv.FormatUint(first+i, 10))
+	}
+	return s
+}
+
+func cellSuite(cells []service.Cell) suite {
+	s := suite{test: "TestCells", kind: "cells"}
+	for _, cell := range cells {
+		s.names = append(s.names, cell.String())
+	}
+	return s
 }
 
 type runOptions struct {
@@ -30,11 +53,11 @@ type runOptions struct {
 	alwaysInvalidates bool // see service.Service
 }
 
-// seedsPerProcess bounds the work that an interrupted run loses, and lets one timeout fit every number of seeds.
-const seedsPerProcess = 50
+// servicesPerProcess bounds the work that an interrupted run loses, and lets one timeout fit every suite.
+const servicesPerProcess = 50
 
-// run returns the results of a side. It runs only the seeds whose results are not kept.
-func (w *workshop) run(name string, seeds []uint64, options runOptions) (side, error) {
+// run returns the results of a side. It runs only the services whose results are not kept.
+func (w *workshop) run(name string, services suite, options runOptions) (side, error) {
 	s := side{name: name}
 	id, err := w.identify(name)
 	if err != nil {
@@ -66,19 +89,19 @@ func (w *workshop) run(name string, seeds []uint64, options runOptions) (side, e
 		s.trace = filepath.Join(w.root, "bin", "loads", fmt.Sprintf("%.11s.trace", id))
 		flags = append(flags, "-trace", s.trace)
 	}
-	var missing []string
-	for _, seed := range seeds {
-		if _, err := readResult(folder, seed); err != nil {
-			missing = append(missing, strconv.FormatUint(seed, 10))
+	missing := suite{test: services.test, kind: services.kind}
+	for _, serviceName := range services.names {
+		if _, err := readResult(folder, serviceName); err != nil {
+			missing.names = append(missing.names, serviceName)
 		}
 	}
-	fmt.Fprintf(os.Stderr, "%s: %d of %d seeds to run\n", name, len(missing), len(seeds))
+	fmt.Fprintf(os.Stderr, "%s: %d of %d %s to run\n", name, len(missing.names), len(services.names), services.kind)
 	if err := w.execute(id, missing, flags); err != nil {
 		return s, err
 	}
 
-	for _, seed := range seeds {
-		result, err := readResult(folder, seed)
+	for _, serviceName := range services.names {
+		result, err := readResult(folder, serviceName)
 		if err != nil {
 			return s, err
 		}
@@ -87,8 +110,8 @@ func (w *workshop) run(name string, seeds []uint64, options runOptions) (side, e
 	return s, nil
 }
 
-func (w *workshop) execute(id string, seeds, flags []string) error {
-	if len(seeds) == 0 {
+func (w *workshop) execute(id string, services suite, flags []string) error {
+	if len(services.names) == 0 {
 		return nil
 	}
 	program, err := w.program(id)
@@ -96,10 +119,10 @@ func (w *workshop) execute(id string, seeds, flags []string) error {
 		return err
 	}
 	var cpu time.Duration
-	for some := range slices.Chunk(seeds, seedsPerProcess) {
-		// With -test.v, the output of a crash ends with its seed.
-		command := exec.Command(program, "-test.run=^TestSeeds$", "-test.v", "-test.timeout=10m")
-		command.Args = slices.Concat(command.Args, flags, []string{"-seeds", strings.Join(some, ",")})
+	for some := range slices.Chunk(services.names, servicesPerProcess) {
+		// With -test.v, the output of a crash ends with its seed or cell.
+		command := exec.Command(program, "-test.run=^"+services.test+"$", "-test.v", "-test.timeout=10m")
+		command.Args = slices.Concat(command.Args, flags, []string{"-" + services.kind, strings.Join(some, ",")})
 		// One thread is faster in virtual time, and varies the order of goroutines less.
 		command.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=400")
 		if _, err := output(command); err != nil {
@@ -111,9 +134,9 @@ func (w *workshop) execute(id string, seeds, flags []string) error {
 	return nil
 }
 
-func readResult(folder string, seed uint64) (service.Result, error) {
+func readResult(folder string, name string) (service.Result, error) {
 	var result service.Result
-	encoded, err := os.ReadFile(filepath.Join(folder, fmt.Sprintf("%d.json", seed)))
+	encoded, err := os.ReadFile(filepath.Join(folder, name+".json"))
 	if err != nil {
 		return result, err
 	}
