@@ -95,7 +95,11 @@ func (a *account) load(ctx context.Context, _ string) (int64, error) {
 func (a *account) store(ctx context.Context, _ string, balance int64) error {
 	tx := ctx.Value(transactionKey{}).(*accountTx)
 	if !tx.written {
-		a.rowLock <- struct{}{}
+		select {
+		case a.rowLock <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
 	tx.written, tx.balance = true, balance
 	return nil
