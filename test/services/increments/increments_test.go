@@ -1,0 +1,161 @@
+// Package increments_test follows the advice of docs/write-through.md for updates in transactions, on PostgreSQL and
+// Redis.
+package increments_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	_ "github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+)
+
+func TestMain(m *testing.M) { harness.Main(m) }
+
+const (
+	increments = 1000
+	workers    = 4 // on both nodes together
+	key        = "n"
+)
+
+var (
+	errRetry    = errors.New("the attempt is rolled back and repeated")
+	errRollback = errors.New("the request is rolled back")
+)
+
+type txKey struct{}
+
+// A node has a cache whose loader and Store use the transaction of their context.
+type node struct {
+	db        *sql.DB
+	cache     *nearcache.Cache[int]
+	isolation sql.IsolationLevel
+}
+
+func openNode(t *testing.T, db *sql.DB, options nearcache.Options, isolation sql.IsolationLevel) *node {
+	n := &node{db: db, isolation: isolation}
+	config := nearcache.Config[int]{Load: n.load, Store: n.store, LoadTimeout: time.Minute}
+	n.cache = harness.NewCache(t, harness.Open(t, options), config)
+	return n
+}
+
+func (n *node) load(ctx context.Context, _ string) (value int, err error) {
+	queryRow := n.db.QueryRowContext
+	if tx, ok := ctx.Value(txKey{}).(*sql.Tx); ok {
+		queryRow = tx.QueryRowContext
+	}
+	err = queryRow(ctx, "SELECT value FROM counter").Scan(&value)
+	return value, err
+}
+
+func (*node) store(ctx context.Context, _ string, value int) error {
+	_, err := ctx.Value(txKey{}).(*sql.Tx).ExecContext(ctx, "UPDATE counter SET value = $1", value)
+	return err
+}
+
+// An increment adds 1 in the transaction of its context.
+type increment func(*node, context.Context) error
+
+func (n *node) withUpdate(ctx context.Context) error {
+	_, err := n.cache.Update(ctx, key, func(value int, _ bool) (int, error) { return value + 1, nil })
+	return err
+}
+
+func (n *node) withRowLock(ctx context.Context) error {
+	var value int
+	tx := ctx.Value(txKey{}).(*sql.Tx)
+	if err := tx.QueryRowContext(ctx, "SELECT value FROM counter FOR UPDATE").Scan(&value); err != nil {
+		return err
+	}
+	return errors.Join(n.store(ctx, key, value+1), n.cache.Invalidate(ctx, key))
+}
+
+// attempt runs one transaction. It commits unless the increment fails or ending is an error.
+func (n *node) attempt(ctx context.Context, add increment, ending error) error {
+	tx, err := n.db.BeginTx(ctx, &sql.TxOptions{Isolation: n.isolation})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tx.Rollback() }()
+	// Under SERIALIZABLE, this takes the snapshot before the wait for a lock, so PostgreSQL demands retries too.
+	if _, err := tx.ExecContext(ctx, "SELECT 1"); err != nil {
+		return err
+	}
+	if err := add(n, context.WithValue(ctx, txKey{}, tx)); err != nil {
+		return err
+	}
+	if ending != nil {
+		return ending
+	}
+	return tx.Commit()
+}
+
+// request has its retry loop inside the scope.
+func (n *node) request(ctx context.Context, add increment, ending error) error {
+	const serializationFailure = "40001"
+	_, err := nearcache.DeferInvalidations(ctx, func(ctx context.Context) error {
+		for {
+			err := n.attempt(ctx, add, ending)
+			if errors.Is(err, errRetry) {
+				ending = nil
+			} else if failure, ok := errors.AsType[*pgconn.PgError](err); !ok || failure.Code != serializationFailure {
+				return err
+			}
+		}
+	})
+	return err
+}
+
+// work commits one worker's share of the increments. Half of them need a retry, and further requests roll back.
+func (n *node) work(t *testing.T, add increment) {
+	for range increments / workers / 2 {
+		for _, ending := range []error{nil, errRetry, errRollback} {
+			if err := n.request(t.Context(), add, ending); err != nil && !errors.Is(err, errRollback) {
+				t.Error(err)
+				return
+			}
+		}
+	}
+}
+
+// Update is only exact while no transaction stalls for a second. These take a few milliseconds.
+func TestEveryIncrementCounts(t *testing.T) {
+	db, err := sql.Open("pgx", postgrestest.Start(t).URL())
+	harness.Check(t, err)
+	defer db.Close()
+	db.SetMaxIdleConns(workers)
+
+	for name, add := range map[string]increment{"Update": (*node).withUpdate, "FOR UPDATE": (*node).withRowLock} {
+		for _, isolation := range []sql.IsolationLevel{sql.LevelReadCommitted, sql.LevelSerializable} {
+			t.Run(name+"/"+isolation.String(), func(t *testing.T) {
+				_, err := db.Exec("DROP TABLE IF EXISTS counter; CREATE TABLE counter AS SELECT 0 AS value")
+				harness.Check(t, err)
+				options := harness.OptionsFor(redistest.Start(t, redistest.Config{}))
+				nodes := []*node{openNode(t, db, options, isolation), openNode(t, db, options, isolation)}
+				harness.Want(t, nodes[0].cache, key, 0)
+
+				var running sync.WaitGroup
+				for i := range workers {
+					running.Go(func() { nodes[i%len(nodes)].work(t, add) })
+				}
+				running.Wait()
+
+				if sum, err := nodes[0].load(t.Context(), key); sum != increments {
+					t.Fatalf("the row holds %d, %v; want %d", sum, err, increments)
+				}
+				for _, n := range nodes {
+					harness.Want(t, n.cache, key, increments, nearcache.Fresh())
+				}
+			})
+		}
+	}
+}
