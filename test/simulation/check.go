@@ -99,6 +99,9 @@ var guarantees = []guarantee{
 	// counter.go
 	{name: "no increment is lost", ofWhole: checkCounter},
 
+	// transfers.go
+	{name: "each transfer moves one unit", ofWhole: checkTransfers},
+
 	// check_derived.go
 	{name: "errors of derived values have a cause", readers: derivedReader, ofRead: checkDerivedError},
 	{name: "one computation per key", ofWhole: checkCoalesced},

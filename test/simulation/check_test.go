@@ -151,6 +151,13 @@ var mutants = map[string]mutant{
 		scenario{options: []string{"Store and Remove"}, steps: []step{{do: invalidate}}},
 		func(h *history, _ []*read) { h.increments[1].value-- },
 	},
+	"each transfer moves one unit": {
+		scenario{options: []string{"Store and Remove"}, steps: []step{{do: invalidate}}},
+		func(h *history, _ []*read) {
+			h.transfers[1].left[0]--
+			h.transfers[0].ended.at = h.transfers[0].stored.at + keptFor - ms // just too short for an excuse
+		},
+	},
 
 	"nodes start and recover":                  {scenario{}, func(h *history, _ []*read) { h.refusals = []error{nearcache.ErrNoTracking} }},
 	"calls do not panic":                       {repeated(0), func(_ *history, reads []*read) { _ = reads[0].survive(func() error { panic("broken") }) }},

@@ -25,6 +25,9 @@ type counter struct {
 	bus    *broadcast.Bus // only under RequireBus
 	client *nearcache.Client
 	cache  *nearcache.Cache[int]
+
+	accounts *nearcache.Cache[int] // see transfers.go
+	options  nearcache.Options
 }
 
 // An increment is a commit of the counter's Store.
@@ -47,21 +50,31 @@ func (w *world) openCounter(n *node, options nearcache.Options) (err error) {
 		return nil
 	}
 	options.Prefixes, options.Bus, options.Canary, options.Verify = []string{counterPrefix}, nil, 0, nearcache.Verify{}
+	n.counter, err = w.newCounter(w.ctx, options)
+	return err
+}
+
+// newCounter opens a client with its caches. Close the result, also after an error.
+func (w *world) newCounter(ctx context.Context, options nearcache.Options) (c counter, err error) {
+	c.options = options
 	if w.requiresBus() {
-		if n.counter.bus, err = broadcast.New(broadcast.Options{Transport: w.counterNetwork.Transport()}); err != nil {
-			return err
+		if c.bus, err = broadcast.New(broadcast.Options{Transport: w.counterNetwork.Transport()}); err != nil {
+			return c, err
 		}
-		options.Bus = n.counter.bus
+		options.Bus = c.bus
 	}
-	if n.counter.client, err = nearcache.Open(w.ctx, options); err != nil {
-		return err
+	if c.client, err = nearcache.Open(ctx, options); err != nil {
+		return c, err
+	}
+	if c.accounts, err = w.openAccounts(c.client); err != nil {
+		return c, err
 	}
 	query := func(ctx context.Context) error {
 		var fault action
 		w.record(func(moment) { fault = w.source.fault })
 		return w.query(ctx, fault, storeTime/2)
 	}
-	n.counter.cache, err = nearcache.New(n.counter.client, nearcache.Config[int]{
+	c.cache, err = nearcache.New(c.client, nearcache.Config[int]{
 		Name: "counter", Prefix: counterPrefix, TTL: w.config.TTL, LoadTimeout: w.config.LoadTimeout, Version: w.config.Version,
 		Load: func(context.Context, string) (value int, _ error) {
 			w.record(func(moment) { value = w.h.counted() })
@@ -75,7 +88,7 @@ func (w *world) openCounter(n *node, options nearcache.Options) (err error) {
 			return background.Pause(ctx, storeTime/2)
 		},
 	})
-	return err
+	return c, err
 }
 
 // startIncrements starts the calls that accompany a write step. Faults make them fail, which checkCounter allows.
@@ -84,6 +97,7 @@ func (w *world) startIncrements(s step) {
 	if own.cache == nil {
 		return
 	}
+	w.startTransfers(s)
 	for _, n := range w.fleet {
 		w.startCaller(func() {
 			c := new(call)
@@ -123,12 +137,17 @@ func (c counter) close(ctx context.Context) (err error) {
 	return err
 }
 
-// checkCounter expects that the source holds exactly the committed increments. It stops at a flush of Redis, which removes the lock.
-// It also stops at a loss of writes: until the repeat, Update may compute from the value that has come back.
+// hasLostLocksBefore reports whether Update is no longer exact. A flush of Redis removes its locks. After a loss of
+// writes, it may also compute from a value that has come back.
+func (h *history) hasLostLocksBefore(at moment) bool {
+	losesLocks := func(e *event) bool { return (e.do == flushRedis || e.do == rollback) && e.began.before(at) }
+	return slices.ContainsFunc(h.events, losesLocks)
+}
+
+// checkCounter expects that the source holds exactly the committed increments.
 func checkCounter(h *history) string {
 	for i, commit := range h.increments {
-		endsCheck := func(e *event) bool { return (e.do == flushRedis || e.do == rollback) && e.began.before(commit.at) }
-		if slices.ContainsFunc(h.events, endsCheck) {
+		if h.hasLostLocksBefore(commit.at) {
 			break
 		}
 		if commit.value != i+1 {

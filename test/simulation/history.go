@@ -39,6 +39,7 @@ type history struct {
 	losses        []*loss
 	computations  []*computation
 	increments    []increment
+	transfers     []*transfer
 	items         map[item]*timeline
 	commands      [][]sent // by node
 	mirrorFetches []mirrorFetch

@@ -38,6 +38,7 @@ type stage struct {
 	counterNetwork *broadcast.Network // has no faults
 	fleet          []*node
 	source         source
+	bank           bank
 	user           user
 	copies         onlyCopies
 	losing         atomic.Bool // a loss of writes is under way
@@ -57,7 +58,7 @@ func run(t *testing.T, s scenario) (h *history) {
 		settings := settingsOf(s.options)
 		ctx, cancel := context.WithCancel(t.Context())
 		w := &world{settings, &stage{
-			recorder: newRecorder(settings), ctx: ctx,
+			recorder: newRecorder(settings), ctx: ctx, bank: newBank(),
 			redisServer: memory.New(), network: broadcast.NewNetwork(broadcast.NetworkOptions{}), counterNetwork: broadcast.NewNetwork(broadcast.NetworkOptions{}),
 			source: source{rows: map[item]row{}, replaced: map[item]replacement{}, lastVersion: initialVersion},
 		}}
