@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -15,8 +16,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-// scopes measures what DeferInvalidations costs the hits of other requests. With -baseline, it also compares hits
-// without any scope with those of that build.
+// scopes measures what DeferInvalidations costs the hits and invalidations of other requests. With -baseline, it also
+// compares both without any scope with those of that build.
 func scopes(ctx context.Context, server *redistest.Server, rounds int) ([]row, error) {
 	rows, err := besideScopes(ctx, server, rounds)
 	if err != nil || *baselineFlag == "" {
@@ -26,7 +27,7 @@ func scopes(ctx context.Context, server *redistest.Server, rounds int) ([]row, e
 	if err != nil {
 		return nil, err
 	}
-	suites := []string{"hit", "tagged hit"}
+	suites := []string{"hit", "tagged hit", "delete"}
 	samples, err := sampleReads(program, *baselineFlag, suites, rounds)
 	for i, ratios := range samples {
 		what := fmt.Sprintf("%s without a scope, against %s", suites[i], filepath.Base(*baselineFlag))
@@ -37,7 +38,7 @@ func scopes(ctx context.Context, server *redistest.Server, rounds int) ([]row, e
 
 const openScopes = 32
 
-// besideScopes compares reads beside open scopes with the same reads while no scope is open.
+// besideScopes compares calls beside open scopes with the same calls while no scope is open.
 func besideScopes(ctx context.Context, server *redistest.Server, rounds int) (rows []row, err error) {
 	const hot, batch, turns = 1024, 100, 21
 	data, err := bare(server)
@@ -100,7 +101,51 @@ func besideScopes(ctx context.Context, server *redistest.Server, rounds int) (ro
 		}
 		rows = append(rows, meanAtMost(fmt.Sprintf("%s beside %d open scopes", read.name, openScopes), ratios, 1.03))
 	}
-	return rows, err
+	invalidation, invalidationErr := invalidationBesideScope(request, cache, rounds)
+	return append(rows, invalidation), errors.Join(err, invalidationErr)
+}
+
+// invalidationBesideScope measures the search of the call stack, with which an invalidation looks for a scope that its
+// context lacks. The stack is deeper than that search goes, which is the worst case.
+func invalidationBesideScope(ctx context.Context, cache *nearcache.Cache[string], rounds int) (_ row, err error) {
+	const depth, calls, turns, limitMicroseconds = 100, 101, 21, 5
+	alone := func() time.Duration {
+		times := make([]time.Duration, calls)
+		atDepth(depth, func() {
+			for i := 0; i < calls && err == nil; i++ {
+				began := time.Now()
+				err = cache.Invalidate(ctx, "unread")
+				times[i] = time.Since(began)
+			}
+		})
+		slices.Sort(times)
+		return times[calls/2]
+	}
+	beside := func() (took time.Duration) {
+		scopesErr := withOpenScopes(ctx, func(context.Context, int) error { return nil }, func() { took = alone() })
+		err = errors.Join(err, scopesErr)
+		return took
+	}
+	extra := make([]float64, rounds)
+	for i := range extra {
+		extra[i] = (measure.Paired(turns, beside, alone) - 1) * float64(alone()) / float64(time.Microsecond)
+	}
+	mean, standardError := meanOf(extra)
+	return row{
+		what:   fmt.Sprintf("invalidation beside %d open scopes, %d calls deep", openScopes, depth),
+		figure: fmt.Sprintf("%+.1f ± %.1f µs", mean, standardError),
+		target: fmt.Sprintf("≤ +%d µs", limitMicroseconds),
+		met:    mean <= limitMicroseconds,
+	}, err
+}
+
+//go:noinline
+func atDepth(frames int, do func()) {
+	if frames == 0 {
+		do()
+		return
+	}
+	atDepth(frames-1, do)
 }
 
 // requestContext returns a context with as many values as middleware adds, which makes a search for a scope slower.
