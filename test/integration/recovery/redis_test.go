@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -53,7 +54,8 @@ type shard struct {
 	freeAt time.Time     // when the thread will have done all its work
 	worked time.Duration // in total
 
-	lastScan       time.Time     // when the last SCAN arrived
+	lastScan       time.Time // when the last SCAN arrived
+	finishedScans  atomic.Int64
 	longestScanGap time.Duration // between two steps of a scan; it means something only while a single mirror scans
 }
 
@@ -177,6 +179,7 @@ func (s *shard) scan(command []string) (reply string, scanned int) {
 	count, _ := strconv.Atoi(command[5])
 	s.noteScan(cursor)
 	if left := s.otherKeys/len(s.shards) - cursor; left <= count {
+		s.finishedScans.Add(1)
 		keys := s.keys(command[3])
 		return "*2\r\n" + bulk("0") + string(resp.AppendCommand(nil, keys...)), left + len(keys)
 	}
@@ -192,10 +195,13 @@ func (s *shard) noteScan(cursor int) {
 	s.lastScan = time.Now()
 }
 
-func (s *shard) scanGap() time.Duration {
+// takeScanGap returns longestScanGap, and resets it.
+func (s *shard) takeScanGap() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.longestScanGap
+	gap := s.longestScanGap
+	s.longestScanGap = 0
+	return gap
 }
 
 func (s *shard) keys(pattern string) (keys []string) {

@@ -3,11 +3,13 @@
 package recovery_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/derived"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/mirror"
 )
@@ -58,21 +60,87 @@ func TestOnlyALaterScanInAFleetRests(t *testing.T) {
 	}
 }
 
-// A mirror that is too large pauses for ten times the duration of each scan, so rests would count elevenfold.
-func TestScansOfATooLargeMirrorDoNotRest(t *testing.T) {
+// All nodes overflow at once, so the first scan must leave Redis room. The pauses after later scans take ten times as
+// long as those, so their rests would count elevenfold.
+func TestOnlyTheFirstScanOfATooLargeMirrorRests(t *testing.T) {
 	t.Parallel()
 	RunVirtual(t, "in a fleet", func(t *testing.T) {
 		r, node := openBesideSlowCommands(t, 30)
 		revoked := openMirror(t, node, "revoked", mirror.Config[string]{MaxBytes: 16 << 10})
-		setAll(t, r.client(false), time.Minute, Numbered("revoked:", 1000)...)
-		Eventually(t, "the overflow", func() bool { return errors.Is(revoked.Stats().Err, mirror.ErrTooLarge) })
+		for range 2 {
+			scans := r.shards[0].finishedScans.Load()
+			setAll(t, r.client(false), time.Minute, Numbered("revoked:", 1000)...)
+			Eventually(t, "the first scan", func() bool { return r.shards[0].finishedScans.Load() > scans })
+			if gap := r.shards[0].takeScanGap(); gap <= 5*slowCommand {
+				t.Errorf("the first scan has rested for at most %v", gap)
+			}
 
-		time.Sleep(2 * time.Minute)
-		if n, err := revoked.Len(t.Context()); n != 0 || err != nil {
-			t.Errorf("a minute after the keys have expired, Len returns %d, %v", n, err)
+			time.Sleep(90 * time.Second)
+			if n, err := revoked.Len(t.Context()); n != 0 || err != nil {
+				t.Errorf("30 s after the keys have expired, Len returns %d, %v", n, err)
+			}
+			if gap := r.shards[0].takeScanGap(); gap > 5*slowCommand {
+				t.Errorf("a later scan has rested for %v", gap)
+			}
 		}
-		if gap := r.shards[0].scanGap(); gap > 5*slowCommand {
-			t.Errorf("a scan has rested for %v", gap)
+	})
+}
+
+func TestMirrorRecoversSoonAfterARestingScanHasOverflowed(t *testing.T) {
+	t.Parallel()
+	RunVirtual(t, "in a fleet", func(t *testing.T) {
+		r, node := openBesideSlowCommands(t, 30)
+		revoked := openMirror(t, node, "revoked", mirror.Config[string]{MaxBytes: 16 << 10})
+		shard, began := r.shards[0], time.Now()
+		shard.cut()
+		_, err := shard.server.Do("SET", "revoked:large", string(make([]byte, 20<<10)))
+		Check(t, err)
+		Eventually(t, "the overflow", func() bool { return errors.Is(revoked.Stats().Err, mirror.ErrTooLarge) })
+		scan := time.Since(began)
+		_, err = shard.server.Do("DEL", "revoked:large")
+		Check(t, err)
+
+		time.Sleep(4 * scan)
+		if n, err := revoked.Len(t.Context()); n != 0 || err != nil {
+			t.Errorf("%v after a scan of %v, Len returns %d, %v", 4*scan, scan, n, err)
+		}
+	})
+}
+
+// Half of the flags are not set. A round trip for each flag would take longer than a request may.
+func TestPagesWithManyFlagsAreCachedWithoutWaitingForAScan(t *testing.T) {
+	t.Parallel()
+	RunVirtual(t, "in a fleet", func(t *testing.T) {
+		r, node := openBesideSlowCommands(t, 30)
+		setAll(t, r.client(false), time.Hour, Numbered("flag:", 10)...)
+		flags := openFlags(t, node)
+		pages, err := derived.New(node, derived.Config[int, int]{
+			Name: "pages",
+			Compute: func(ctx context.Context, _ int) (set int, _ error) {
+				for _, name := range Numbered("", 20) {
+					if _, err := flags.Get(ctx, name); err == nil {
+						set++
+					} else if !errors.Is(err, nearcache.ErrNotFound) {
+						return 0, err
+					}
+				}
+				return set, nil
+			},
+		})
+		Check(t, err)
+		r.otherKeys = 10_000_000
+		r.shards[0].cut()
+
+		const requests, pageCount = 200, 50
+		for request := range requests {
+			time.Sleep(100 * time.Millisecond)
+			began := time.Now()
+			if set, err := pages.Get(t.Context(), request%pageCount); set != 10 || err != nil || time.Since(began) > 0 {
+				t.Fatalf("request %d: %d flags, %v after %v", request, set, err, time.Since(began))
+			}
+		}
+		if computed, scans := pages.Stats().Computations, flags.Stats().Scans; computed > 2*pageCount || scans != 1 {
+			t.Errorf("%d pages took %d computations, and %d scans have ended", pageCount, computed, scans)
 		}
 	})
 }
