@@ -50,7 +50,8 @@ type orderOracle struct {
 	budget          int // the rows that are left for statements of more than one row
 
 	calls                 int
-	delivered, handedOver history // by the own relays, and by the foreign ones
+	delivered, handedOver history     // by the own relays, and by the foreign ones
+	settled               map[int]int // for each call, the last call of its batch
 }
 
 // A history has the first and the last call in which each key was delivered.
@@ -83,7 +84,7 @@ func (writeBeforeQuery) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQuery
 func newOrderOracle(t *testing.T, seed uint64, handoffs bool) *orderOracle {
 	o := &orderOracle{
 		T: t, random: rand.New(rand.NewPCG(seed, 0)), handoffs: handoffs,
-		busy: map[*driver]bool{}, delivered: history{}, handedOver: history{},
+		busy: map[*driver]bool{}, delivered: history{}, handedOver: history{}, settled: map[int]int{},
 	}
 	original := newShop(t, 0).pool
 	config := original.Config()
@@ -187,16 +188,25 @@ func (o *orderOracle) take() {
 	}
 	o.busy[d] = true
 	defer delete(o.busy, d)
-	_, err := d.store.Take(o.Context(), 1000, func(_ context.Context, own, foreign []string) []string {
+	limit := 1000
+	if o.handoffs && o.isWriting && slices.Contains(o.foreign, d) && o.random.IntN(2) == 0 {
+		limit = 1 + o.random.IntN(40) // so that the services often share a statement
+	}
+	var calls []int
+	_, err := d.store.Take(o.Context(), limit, func(_ context.Context, own, foreign []string) []string {
 		if o.random.IntN(4) == 0 {
 			o.take()
 		}
 		o.calls++
+		calls = append(calls, o.calls)
 		o.delivered.add(own, o.calls)
 		o.handedOver.add(foreign, o.calls)
 		return nil
 	})
 	check(o, err)
+	for _, call := range calls {
+		o.settled[call] = o.calls
+	}
 }
 
 // work runs some batches beside the transactions, and then commits those.
@@ -240,7 +250,7 @@ func (o *orderOracle) backUp() (restore func()) {
 }
 
 // judge fails unless each page was delivered after its price, and after the prices of the transaction's earlier
-// statements. That holds for the relays of all services together. judgeHandoff adds the rule for the own service.
+// statements. That holds for the relays of all services together. keptOwnOrder adds the rule for the own service.
 func (o *orderOracle) judge() {
 	keys := 0
 	for _, g := range o.committed {
@@ -256,7 +266,10 @@ func (o *orderOracle) judge() {
 					o.Fatalf("%s of the transaction %v was last delivered in call %d, and its prices until call %d",
 						page, g.statements, last, pricesDone)
 				}
-				o.judgeHandoff(price, page)
+				if !o.keptOwnOrder(price, page) {
+					o.Fatalf("the own service got %s in the calls %v, and %s in %v",
+						page, o.delivered[page], price, o.delivered[price])
+				}
 				keys += 2
 			}
 		}
@@ -267,13 +280,35 @@ func (o *orderOracle) judge() {
 	o.Logf("%d transactions with %d keys have kept their order", len(o.committed), keys)
 }
 
-// judgeHandoff fails if a price and then its page were handed over, and the own service has not kept that order. The
-// package promises no order between a key that was handed over and one that the service takes from the outbox itself.
-func (o *orderOracle) judgeHandoff(price, page string) {
+// keptOwnOrder reports whether the own service has delivered a page after its price. It excuses one documented gap: a
+// relay has deleted a page from the outbox, and a sibling completes the price's handoff before that relay settles.
+func (o *orderOracle) keptOwnOrder(price, page string) bool {
+	priceCall, pageCall := o.delivered[price].first, o.delivered[page].last
 	handed := o.handedOver[price].first
-	if handed > 0 && o.handedOver[page].last > handed && o.delivered[page].last <= o.delivered[price].first {
-		o.Fatalf("the handoff of %s was delivered in the calls %v, and that of %s in %v",
-			page, o.delivered[page], price, o.delivered[price])
+	isSplit := handed > 0 && o.handedOver[page].last <= handed
+	return priceCall < pageCall || isSplit && o.settled[priceCall] < o.settled[pageCall]
+}
+
+func TestOrderOracleExcusesOnlyASiblingThatSettlesFirst(t *testing.T) {
+	split, both := history{"price": {1, 1}}, history{"price": {1, 1}, "page": {2, 2}}
+	for name, c := range map[string]struct {
+		handedOver  history
+		pageSettled int
+		want        bool
+	}{
+		"a sibling settles first": {split, 5, true},
+		"the same batch":          {split, 4, false},
+		"a later batch":           {split, 3, false},
+		"both were handed over":   {both, 5, false},
+		"no handoff":              {nil, 5, false},
+	} {
+		o := orderOracle{
+			delivered: history{"page": {3, 3}, "price": {4, 4}}, handedOver: c.handedOver,
+			settled: map[int]int{3: c.pageSettled, 4: 4},
+		}
+		if got := o.keptOwnOrder("price", "page"); got != c.want {
+			t.Errorf("%s: keptOwnOrder = %v", name, got)
+		}
 	}
 }
 
