@@ -21,6 +21,9 @@ var scripts embed.FS
 const (
 	defaultSchema = "nearcache"
 
+	// vacuumScript turns vacuum_truncate off. It may wait for a running VACUUM.
+	vacuumScript = "12_vacuum.sql"
+
 	// installLock is the advisory lock of Install and watch. The SQL scripts contain the same number.
 	installLock = 1852137842
 
@@ -44,16 +47,22 @@ func checkSchema(name string) (string, error) {
 	return name, nil
 }
 
-// definitions returns the embedded SQL scripts, concatenated in the order of their file names, with the schema's name
-// filled in.
+// script returns an embedded SQL script, with the schema's name filled in.
+func script(file, schema string) string {
+	text, _ := scripts.ReadFile("sql/" + file) // embedded files are always readable
+	return strings.ReplaceAll(string(text), defaultSchema, schema)
+}
+
+// definitions returns all scripts except vacuumScript, in the order of their file names.
 func definitions(schema string) string {
-	files, _ := scripts.ReadDir("sql") // embedded files are always readable
+	files, _ := scripts.ReadDir("sql")
 	var all []string
 	for _, file := range files {
-		text, _ := scripts.ReadFile("sql/" + file.Name())
-		all = append(all, string(text))
+		if file.Name() != vacuumScript {
+			all = append(all, script(file.Name(), schema))
+		}
 	}
-	return strings.ReplaceAll(strings.Join(all, "\n"), defaultSchema, schema)
+	return strings.Join(all, "\n")
 }
 
 // SQL returns the script that installs or upgrades the schema, for a migration tool. The script may be run again at any
@@ -68,7 +77,7 @@ func SQL(name string) (string, error) {
 	}
 	// The outbox is upgraded last, to avoid deadlocks: writers also lock it after their own tables.
 	const upgrades = "\nSELECT %[1]s.upgrade(relation) FROM %[1]s.outdated();\nSELECT %[1]s.upgrade_outbox();\n"
-	return definitions(name) + fmt.Sprintf(upgrades, name), nil
+	return definitions(name) + "\n" + script(vacuumScript, name) + fmt.Sprintf(upgrades, name), nil
 }
 
 // Install creates the schema, or upgrades it while writers and relays run. The user needs the CREATE privilege on the database.
@@ -105,6 +114,9 @@ func Install(ctx context.Context, pool *pgxpool.Pool, name string) error {
 		return err
 	})
 	if err == nil && isOwner {
+		err = turnOffTruncation(ctx, pool, name)
+	}
+	if err == nil && isOwner {
 		err = upgradeOutbox(ctx, pool, name)
 	}
 	if err == nil && mayConvert {
@@ -137,6 +149,15 @@ func inspect(ctx context.Context, tx pgx.Tx, schema string) (installation, error
 		return installation{}, nil
 	}
 	return found, err
+}
+
+// turnOffTruncation runs vacuumScript without installLock. Otherwise the waits of concurrent calls would add up, and
+// exceed the last caller's statement_timeout.
+func turnOffTruncation(ctx context.Context, pool *pgxpool.Pool, schema string) error {
+	return pgx.BeginTxFunc(ctx, pool, withDeadline(ctx), func(tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, "SET LOCAL search_path = pg_catalog, pg_temp;\n"+script(vacuumScript, schema))
+		return err
+	})
 }
 
 // upgradeOutbox adds the current format's column to an earlier release's outbox. Each attempt is one statement, so that

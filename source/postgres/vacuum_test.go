@@ -2,6 +2,7 @@ package postgres_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -68,5 +69,72 @@ func TestTruncationIsTurnedOffInABusySchema(t *testing.T) {
 	check(t, migration.Commit(t.Context()))
 	if tables := shortenedTables(t, pool); !slices.Equal(tables, []string{"mine", "sweeps"}) || timeout != "7s" {
 		t.Errorf("after the migration, VACUUM shortens %q, and lock_timeout is %s", tables, timeout)
+	}
+}
+
+// resetTruncation gives all tables the setting of an earlier release.
+func resetTruncation(t *testing.T, pool *pgxpool.Pool) {
+	run(t, pool, value[string](t, pool, `SELECT string_agg(format('ALTER TABLE %s RESET (vacuum_truncate)', oid::regclass), ';')
+		FROM pg_class WHERE relnamespace = 'nearcache'::regnamespace AND relkind = 'r'`))
+}
+
+func TestInstallBesideAVacuumMeetsTheStatementTimeout(t *testing.T) {
+	pool := database(t)
+	resetTruncation(t, pool)
+	begin(t, pool, `LOCK ONLY nearcache.outbox, nearcache.handoffs IN SHARE UPDATE EXCLUSIVE MODE`)
+	config := pool.Config()
+	config.ConnConfig.RuntimeParams["statement_timeout"] = "3s"
+	installer, err := pgxpool.NewWithConfig(t.Context(), config)
+	check(t, err)
+	defer installer.Close()
+
+	check(t, postgres.Install(t.Context(), installer, ""))
+	if tables := shortenedTables(t, pool); !slices.Equal(tables, []string{"handoffs", "outbox"}) {
+		t.Errorf("VACUUM shortens %q", tables)
+	}
+	script, err := postgres.SQL("")
+	check(t, err)
+	_, err = installer.Exec(t.Context(), script)
+	check(t, err)
+}
+
+// Other nodes' calls of Install and watch would wait for the advisory lock, until their statement_timeout.
+func TestInstallWaitsForAVacuumWithoutItsAdvisoryLock(t *testing.T) {
+	pool := database(t)
+	resetTruncation(t, pool)
+	tables := "nearcache." + strings.Join(shortenedTables(t, pool), ", nearcache.")
+	vacuum := begin(t, pool, `LOCK `+tables+` IN SHARE UPDATE EXCLUSIVE MODE`)
+	installed := make(chan error, 1)
+	go func() { installed <- postgres.Install(t.Context(), pool, "") }()
+	var locks []string
+	eventually(t, "the wait for the vacuum", func() bool {
+		locks = value[[]string](t, pool, `SELECT array_agg(locktype) FROM pg_locks
+			WHERE pid IN (SELECT pid FROM pg_locks WHERE NOT granted AND mode = 'ShareUpdateExclusiveLock')`)
+		return len(locks) > 0
+	})
+	if slices.Contains(locks, "advisory") {
+		t.Error("Install holds its advisory lock")
+	}
+	check(t, vacuum.Commit(t.Context()))
+	check(t, <-installed)
+}
+
+func TestProblemsListsTheTablesThatVacuumShortens(t *testing.T) {
+	pool := database(t)
+	resetTruncation(t, pool)
+	listed := value[[]string](t, pool, `SELECT array_agg(relname::text ORDER BY relname)
+		FROM nearcache.problems() JOIN pg_class ON oid = relation`)
+	if want := shortenedTables(t, pool); len(listed) == 0 || !slices.Equal(listed, want) {
+		t.Fatalf("problems() lists %q, want %q", listed, want)
+	}
+	if status, err := newDriver(t, pool, "user:").store.Status(t.Context()); err != nil || len(status.Problems) > 0 {
+		t.Errorf("no change is at risk, but a relay reports %q, %v", status.Problems, err)
+	}
+
+	run(t, pool, `ALTER TABLE nearcache.sweeps SET (vacuum_truncate = on); CREATE TABLE nearcache.mine ()`)
+	run(t, pool, value[string](t, pool, `SELECT string_agg(remedy, ';') FROM nearcache.problems()`))
+	tables, left := shortenedTables(t, pool), problems(t, pool)
+	if !slices.Equal(tables, []string{"mine", "sweeps"}) || left != "" {
+		t.Errorf("after the remedies, VACUUM shortens %q, and the problems are %q", tables, left)
 	}
 }
