@@ -13,6 +13,7 @@ type replication struct {
 	id      string // master_replid
 	offset  int64  // master_repl_offset; Redis counts bytes, and this server counts changes
 	backlog bool   // a replica has attached; until then the offset does not advance
+	demoted bool
 
 	link      ReplicaLink
 	stalledAt int64 // the offset that a Stalled replica has acknowledged
@@ -30,6 +31,20 @@ const (
 	Stalled                     // it is connected, and acknowledges no further change
 	Detached                    // it is not connected
 )
+
+// SetDemoted makes ROLE, HELLO and INFO report a replica. Unlike a real replica, the server still accepts writes.
+func (s *Server) SetDemoted(demoted bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.replication.demoted = demoted
+}
+
+func (r *replication) role() string {
+	if r.demoted {
+		return "slave"
+	}
+	return "master"
+}
 
 // SetReplicaLink sets the state of the replica, until the next Restart or Promote.
 func (s *Server) SetReplicaLink(link ReplicaLink) {
@@ -51,9 +66,10 @@ func (r *replication) info() string {
 	if r.backlog {
 		backlog = 1
 	}
-	return fmt.Sprintf("# Replication\r\nrole:master\r\n%smaster_replid:%s\r\nmaster_replid2:%s\r\n"+
+	return fmt.Sprintf("# Replication\r\nrole:%s\r\n%smaster_replid:%s\r\nmaster_replid2:%s\r\n"+
 		"master_repl_offset:%d\r\nsecond_repl_offset:%d\r\nrepl_backlog_active:%d\r\n",
-		r.replicaInfo(), r.id, cmp.Or(r.formerID, strings.Repeat("0", 40)), r.offset, cmp.Or(r.forkedAt, -1), backlog)
+		r.role(), r.replicaInfo(), r.id, cmp.Or(r.formerID, strings.Repeat("0", 40)),
+		r.offset, cmp.Or(r.forkedAt, -1), backlog)
 }
 
 func (r *replication) replicaInfo() string {
