@@ -2,6 +2,8 @@ package conn
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
@@ -13,6 +15,9 @@ const (
 
 	// maxRefusedBackoff applies after a refusal that needs an operator, such as a wrong password or too many clients.
 	maxRefusedBackoff = time.Second
+
+	// minReplicaGrace lets reads outlast a slightly late DNS change, even with a short Options.Timeout.
+	minReplicaGrace = time.Second
 )
 
 // A dialFailure says why the dials of a Pinned fail, and when the next may start. Pinned.mu guards it.
@@ -21,6 +26,8 @@ type dialFailure struct {
 	since   time.Time          // when err stopped being nil
 	backoff background.Backoff // counts consecutive refusals
 	retryAt time.Time          // no dial starts before this time
+
+	replicaSince time.Time // when the first of the failed dials reached a replica; zero if none has
 }
 
 // record records a failed dial. refused means that the server has answered and rejected the connection, or is the wrong
@@ -40,7 +47,20 @@ func (f *dialFailure) record(err error, refused bool) {
 	f.retryAt = time.Now().Add(background.Jitter(f.backoff.Next()))
 }
 
-func (f *dialFailure) clearError() { f.err = nil }
+// noteReplica records that the last dial has reached a replica. After grace, it adds ErrStillReplica to the error.
+func (f *dialFailure) noteReplica(grace time.Duration) {
+	if f.replicaSince.IsZero() {
+		f.replicaSince = time.Now()
+	}
+	if time.Since(f.replicaSince) >= grace {
+		f.err = fmt.Errorf("%w: %w", f.err, ErrStillReplica)
+	}
+}
+
+func (f *dialFailure) clearError() {
+	f.err = nil
+	f.replicaSince = time.Time{}
+}
 
 func (f *dialFailure) endBackoff() {
 	f.retryAt = time.Time{}
@@ -51,6 +71,9 @@ func (p *Pinned) recordFailure(err error, refused bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.failure.record(err, refused)
+	if errors.Is(err, ErrNotPrimary) && !p.options.Fixed {
+		p.failure.noteReplica(max(p.options.Timeout, minReplicaGrace))
+	}
 }
 
 // backoffError returns the last refusal while dials are backing off.

@@ -2,6 +2,7 @@ package conn
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"sync"
@@ -38,7 +39,8 @@ func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) (re
 		if !unsent && !refused {
 			return results
 		}
-		if !retry.wait(ctx) {
+		futileRead := errors.Is(first, ErrStillReplica) && onlyReads(commands)
+		if futileRead || !retry.wait(ctx) {
 			return results
 		}
 		if !unsent {
@@ -146,6 +148,10 @@ func (s *savedCommands) rebuild(
 // to get an exclusive connection, cannot be flagged read-only.
 func mayWrite(command *rueidis.Completed) bool {
 	return !command.IsReadOnly() && !slices.Contains([]string{"GET", "MGET", "PTTL", "TYPE"}, command.Commands()[0])
+}
+
+func onlyReads(commands []rueidis.Completed) bool {
+	return !slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return mayWrite(&command) })
 }
 
 // isTransaction reports whether the commands are exactly one transaction.

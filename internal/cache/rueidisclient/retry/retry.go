@@ -251,6 +251,10 @@ func (p Policy) delay(attempts int, command savedCommand, result rueidis.RedisRe
 	if custom := p.Pool.Redis.RetryDelay; custom != nil {
 		return custom(attempts, command.build(p.Client.B()), p.withRueidisError(result).Error())
 	}
+	isRead := command.IsReadOnly() && !command.NoReply() // rueidis also flags a subscription as read-only
+	if isRead && errors.Is(result.Error(), conn.ErrStillReplica) {
+		return noRetry
+	}
 	return min(background.Jitter(defaultBackoff.After(attempts)), maxDefaultDelay)
 }
 
