@@ -115,10 +115,15 @@ func (t *Tracking) disconnected(err error) {
 	if protected && !closed {
 		s.pool.Listener.Flushed(FlushReconnect)
 	}
-	s.pinned.Lost(errors.Is(err, tracking.ErrNotPrimary) || errors.Is(err, conn.ErrNotPrimary))
+	s.pinned.Lost(isNotPrimary(err))
 	t.canary.stopWaiting()
 	s.pool.Listener.Wake()
 	s.pool.Refresh("a server's invalidations have stopped")
+}
+
+// isNotPrimary reports whether the tracking connection or a data connection has failed because it reached a replica.
+func isNotPrimary(err error) bool {
+	return errors.Is(err, tracking.ErrNotPrimary) || errors.Is(err, conn.ErrNotPrimary)
 }
 
 // Confirm implements tracking.Handler.
