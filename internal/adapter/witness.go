@@ -45,6 +45,9 @@ func (w Witness) CheckAlways() { w.witness.CheckAlways() }
 // unconfirmed.
 func (w Witness) Checking() bool { return w.witness.Checking() }
 
+// NeedsProof reports whether a miss should identify its server and call Confirm, in place of an unanswered check.
+func (w Witness) NeedsProof() bool { return w.witness.NeedsProof() }
+
 // Confirm records that a round trip of the client, started at began, has reached the tracked server. It reports false
 // and ignores the round trip if a [Witness.Doubt] is unresolved, or was resolved only after began.
 func (w Witness) Confirm(began localcache.Instant) bool { return w.witness.Confirm(began) }

@@ -1,0 +1,67 @@
+package goredis_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/goredis"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
+)
+
+// silence opens the client, fills L1, and stops the old server without closing its connections.
+func (p *namedPair) silence(redisOptions redis.Options, options nearcache.Options) {
+	p.open(redisOptions, options)
+	p.wantHits("old")
+	p.old.client.Freeze(memory.All)
+	p.old.near.Freeze(memory.All)
+}
+
+// go-redis ignores the check's deadline here, so the check hangs until the test ends.
+func TestHangingCheckHoldsNothingUp(t *testing.T) {
+	withNamedPair(t, func(p *namedPair) {
+		p.silence(redis.Options{ReadTimeout: -1, ConnMaxIdleTime: time.Second}, nearcache.Options{})
+		time.Sleep(3 * time.Second)
+		p.forClient.Store(p.next)
+		p.want(p.Context(), "new")
+		p.forNode.Store(p.next)
+		time.Sleep(7 * time.Second)
+		p.wantHits("new")
+
+		time.Sleep(700 * time.Millisecond)
+		began := time.Now()
+		p.want(goredis.MaxStaleness(p.Context(), 600*time.Millisecond), "new")
+		check(p, p.client.Fence(p.Context()))
+		if took := time.Since(began); took > 100*time.Millisecond {
+			p.Errorf("a read with its own bound and a fence take %v", took)
+		}
+	})
+}
+
+func TestAtMostOneCheckHangs(t *testing.T) {
+	withNamedPair(t, func(p *namedPair) {
+		p.silence(redis.Options{ReadTimeout: -1}, nearcache.Options{OnDisconnect: nearcache.ServeStale, StaleLimit: time.Hour})
+		before := p.dials.Load()
+		time.Sleep(time.Minute)
+		if dials := p.dials.Load() - before; dials > 0 {
+			p.Errorf("further checks have opened %d connections", dials)
+		}
+	})
+}
+
+func TestChecksResumeWithoutAReadTimeout(t *testing.T) {
+	withNamedPair(t, func(p *namedPair) {
+		p.silence(redis.Options{ReadTimeout: -1, ContextTimeoutEnabled: true}, nearcache.Options{})
+		p.lead(p.next)
+		ctx, cancel := context.WithTimeout(p.Context(), 10*time.Second)
+		defer cancel()
+		_ = p.rdb.Ping(ctx) // its timeout drops the main pool's connection
+		if p.next.client.Open() == 0 {
+			p.Error("no check has reached the new primary")
+		}
+		p.wantHits("new")
+	})
+}
