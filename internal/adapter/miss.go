@@ -28,7 +28,7 @@ func (c Cache) Begin(ctx context.Context, parts []string, ttl time.Duration) Mis
 // the miss, and the caller skips Begin. The caller still reports the command's [Effects], and calls CountReply.
 func (c Cache) Declines(key string) bool { return c.client.Declines(key) }
 
-// CountReply adds the reply to a GET to the statistics, after Declines has reported true. Do not call it for an error.
+// CountReply adds a reply that Deliver does not get to the statistics, as after Declines. Do not call it for an error.
 func (c Cache) CountReply(absent bool) { c.client.CountReply(absent) }
 
 // Len returns the number of keys.

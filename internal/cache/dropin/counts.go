@@ -52,6 +52,9 @@ type Counts struct {
 	Announced, Unheld                       uint64
 }
 
+// AskedRedis reports whether any read has needed Redis.
+func (n Counts) AskedRedis() bool { return n.Misses+n.Bypassed+n.Uncached > 0 }
+
 // Counts returns the totals since the cache was made.
 func (c *Cache) Counts() Counts {
 	n := &c.counts
