@@ -71,6 +71,7 @@ type callTally struct {
 	calls, failed int
 	firstReads    int           // the failures that are errFirstRead
 	resubscribed  int           // the failures that are errResubscribed
+	atReplica     int           // the failures whose error names a replica
 	failure       string        // the first
 	slowest       time.Duration // less the stalls of the process
 	longest       time.Duration // with them
@@ -101,6 +102,7 @@ type actor struct {
 	mu        sync.Mutex
 	tallies   [callKinds]callTally
 	streak    streak
+	atReplica replicaReads
 	misreport string    // the first report of Health or Stats that a read contradicts
 	stale     string    // the first read that the oracle refused
 	losses    []finding // of an event in which Redis loses writes
@@ -150,6 +152,9 @@ func (a *actor) call(ctx context.Context, kind callKind, deadline time.Duration,
 		}
 		if errors.Is(err, errResubscribed) {
 			t.resubscribed++
+		}
+		if namesReplica(err) {
+			t.atReplica++
 		}
 		if t.failed++; t.failed == 1 {
 			t.failure = err.Error()

@@ -136,6 +136,8 @@ func (d *drill) run(ctx context.Context) ([]*outcome, error) {
 		a.mu.Lock()
 		all[a].tallies, all[a].stale, all[a].misreport = a.tallies, a.stale, a.misreport
 		all[a].Findings = a.losses
+		all[a].Dials = int(a.tap.dials.Load())
+		all[a].atReplica = a.atReplica
 		a.mu.Unlock()
 		a.spawn(ctx, a.close)
 	}
@@ -177,6 +179,7 @@ func (d *drill) doEvent(ctx, traffic context.Context, all outcomes) error {
 		a.mu.Lock()
 		a.tallies = [callKinds]callTally{}
 		a.mu.Unlock()
+		a.tap.dials.Store(0)
 		a.onlyHits.Store(a.phase == hitsOnly)
 		a.resume(traffic)
 	}

@@ -87,7 +87,7 @@ func drillTable(reports []drillReport, expected expectations) string {
 		return ""
 	}
 	var b strings.Builder
-	b.WriteString("failed calls / seconds to recover, or to close; * an expected failure, ! an unexpected one\n\n")
+	b.WriteString("failed calls / dials / seconds to recover, or to close; * an expected failure, ! an unexpected one\n\n")
 	columns := lists.Filter(drillClients, func(c *drillClient) bool {
 		return slices.ContainsFunc(reports, func(r drillReport) bool { return len(of(r.outcomes, c.name, phases...)) > 0 })
 	})
@@ -109,9 +109,9 @@ func drillTable(reports []drillReport, expected expectations) string {
 }
 
 func (o *outcome) cell(event string, expected expectations) string {
-	text := fmt.Sprintf("%d/%.1f", o.Failed, o.Took.Seconds())
+	text := fmt.Sprintf("%d/%d/%.1f", o.Failed, o.Dials, o.Took.Seconds())
 	if o.Never {
-		text = fmt.Sprintf("%d/never", o.Failed)
+		text = fmt.Sprintf("%d/%d/never", o.Failed, o.Dials)
 	}
 	return text + o.mark(event, expected)
 }

@@ -52,6 +52,10 @@ const (
 	// Rule 7: soon after an event, the hits and failures of a busy drop-in client are back at their former level.
 	fewerHits    check = "7 hits"
 	moreFailures check = "7 failed calls"
+
+	// Rule 8: while a name leads to a demoted server, a drop-in client's reads fail quickly, and dial little.
+	dialStorm   check = "8 dials"
+	slowFailure check = "8 slow failure"
 )
 
 func (c check) isRate() bool { return c == moreCommands || c == moreTokens }
@@ -64,7 +68,7 @@ func (c check) inexcusable() bool {
 // timed reports whether a slow machine alone can fail the check. A start has timeouts that a drop-in client cannot raise.
 func (c check) timed() bool {
 	overload := c == worseThanControl || c == fewerHits || c == moreFailures
-	late := c == lateStart || c == lateCall || c == lateClose
+	late := c == lateStart || c == lateCall || c == lateClose || c == slowFailure
 	return overload || late || c.isRate() || c == failedStart || c == needlessFailure || c == failedFirstWrite
 }
 
@@ -98,6 +102,7 @@ type outcome struct {
 	Client   string
 	Phase    phase
 	Failed   int           // calls
+	Dials    int           // since the event began
 	Took     time.Duration // to recover, or to close
 	Never    bool          // it did not recover
 	Findings []finding
@@ -110,6 +115,7 @@ type outcome struct {
 	tallies             [callKinds]callTally
 	stale, misreport    string
 	hangs               bool
+	atReplica           replicaReads
 	recovery            recovery
 	before, after, left usage // left is after Close
 	servers             int   // after the event
@@ -158,6 +164,7 @@ func judgeDrill(all []*outcome, e *drillEvent, untimed bool) {
 		}
 		if o.client.dropIn {
 			o.compareCalls(plains, e)
+			o.judgeReplicaReads()
 		} else {
 			o.judgeCalls(e.harmless)
 		}
@@ -221,6 +228,9 @@ func (o *outcome) compareCalls(plains []*outcome, e *drillEvent) {
 		if plainReadsFail { // a drop-in client reads later, so it can meet an outage that began after the plain start
 			t.failed -= t.firstReads
 		}
+		if e.lateName { // the plain client accepts a replica, which has no staleness bound
+			t.failed -= t.atReplica
+		}
 		if t.failed > o.endedByMove(kind, e) && failed == 0 {
 			c := failedCall
 			if kind == startCall {
@@ -230,7 +240,8 @@ func (o *outcome) compareCalls(plains []*outcome, e *drillEvent) {
 		}
 		// go-redis retries some calls after its timeout and fails others. Chance decides which one meets a stall.
 		plainTimedOut := o.client.plain == plainGoRedis && failed > 0 && slowest >= goRedisTimeout
-		outlasted := plainTimedOut && o.tallies[kind].failed == 0
+		plainWasRefused := e.lateName && kind == writeCall && failed > 0 // NewRueidis retries until the name moves
+		outlasted := (plainTimedOut || plainWasRefused) && o.tallies[kind].failed == 0
 		limit := slowest + dropInDelay
 		if kind == startCall { // Attach waits for all of dropInDelay, its Dialer.Timeout, before it asks go-redis
 			limit += grace

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -77,6 +78,8 @@ type site struct {
 	cluster  *redistest.Cluster
 	sentinel *redistest.Sentinel
 	tokens   *tokenService // nil if the password is fixed
+
+	outdated atomic.Pointer[redistest.Server] // if set, entry still leads here
 
 	lag, handshake atomic.Int64 // how much longer each write and each dial take
 	bandwidth      atomic.Int64 // of each connection towards Redis, in bytes a second; 0 is unlimited
@@ -203,7 +206,7 @@ func (s *site) reroute(address string, to *redistest.Server) {
 func (s *site) route(address string) *redistest.Server {
 	if address == s.entry.Addr() {
 		server, _ := s.name.Servers()
-		return server
+		return cmp.Or(s.outdated.Load(), server)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -32,13 +32,14 @@ type tap struct {
 	site        *site
 	dialTimeout time.Duration // 0 is the default of each client
 	lifetime    time.Duration // of go-redis's connections; 0 is unlimited
+	readTimeout time.Duration // of go-redis; 0 is its default, and -1 is none
 	poolSize    int           // of go-redis; 0 is its default
 	distance    time.Duration // added to each round trip
 	polls       bool          // it uses the sentinels as pollingUser
 	unhindered  bool          // the site's slow network and its token service do not concern it
 
-	refuses                 atomic.Bool // dials fail, as if Redis were down
-	commands, tokenRequests atomic.Int64
+	refuses                        atomic.Bool // dials fail, as if Redis were down
+	dials, commands, tokenRequests atomic.Int64
 
 	mu   sync.Mutex
 	open map[*tapped]*redistest.Server
@@ -49,6 +50,7 @@ func (t *tap) dial(ctx context.Context, address string, dialer *net.Dialer, trus
 	if server == nil {
 		return nil, fmt.Errorf("drills: %q is no server of this drill", address)
 	}
+	t.dials.Add(1)
 	if t.refuses.Load() {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	}
@@ -199,7 +201,7 @@ func (t *tap) goRedis() redis.UniversalClient {
 	s := t.site
 	o := &redis.UniversalOptions{
 		Addrs: s.addresses(), Username: s.User, Password: s.Password, ContextTimeoutEnabled: true, DialTimeout: t.dialTimeout, ConnMaxLifetime: t.lifetime,
-		PoolSize: t.poolSize,
+		PoolSize: t.poolSize, ReadTimeout: t.readTimeout,
 		Dialer: func(ctx context.Context, _, address string) (net.Conn, error) {
 			return t.dial(ctx, address, &net.Dialer{Timeout: cmp.Or(t.dialTimeout, rueidis.DefaultDialTimeout)}, s.trust)
 		},
