@@ -28,7 +28,7 @@ type shardState struct {
 	last  uint64  // changes whenever an epoch begins or resumes, which tells one outage from the next
 	asOf  Instant // the watermark: every write acknowledged before it has been applied
 
-	// These fields describe the entries that are retained across a disconnect: see loss.go.
+	// These fields describe the entries that are retained across a disconnect: see disconnect.go.
 	paused   uint64  // the epoch that Hold has interrupted, and that Resume may continue
 	kept     uint64  // the oldest epoch whose entries are retained, or epochNone
 	keptAsOf Instant // the watermark at the disconnect that ended that epoch
