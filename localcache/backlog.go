@@ -29,17 +29,6 @@ func (b *backlog) accessed(e *header, times int) {
 	}
 }
 
-// used is the memory of the entries, including deleted ones that ristretto still holds. The caller holds mu.
-func (c *Cache) used() int64 { return c.bytes + c.backlog.deletedBytes }
-
-func (c *Cache) averageCost() int64 { return c.bytes / int64(max(c.entries, 1)) }
-
-// windowTarget returns the bytes that the LRU window should hold. That is at least two entries of average cost, within
-// the limit of maxWindow. The caller holds mu.
-func (c *Cache) windowTarget(room int64) int64 {
-	return min(max(c.window.target, 2*c.averageCost()), room*maxWindow/100)
-}
-
 // batchDue reports whether the LRU window or the cache has grown enough beyond its size to wake the maintenance
 // goroutine. The caller holds mu.
 func (c *Cache) batchDue() bool {
@@ -125,23 +114,6 @@ func (c *Cache) finish(b batch) {
 	c.peak = max(c.peak, c.entries-c.window.entries)
 }
 
-// leastRecent returns the entry that is next to leave the window, which must not be empty. An entry that was hit gets
-// another turn. The caller holds mu.
-func (c *Cache) leastRecent() *header {
-	const maxTurns = 64
-	for range maxTurns {
-		e := c.window.oldest()
-		hits := e.takeHits(maxHits)
-		if hits == 0 {
-			break
-		}
-		c.window.remove(e)
-		c.window.push(e)
-		c.reportHits(e, hits)
-	}
-	return c.window.oldest()
-}
-
 // collectHits takes the hit counts of about n entries, and queues them for ristretto. It cycles through the index page
 // by page, like the hand of the CLOCK algorithm. So a hit itself never calls ristretto. The caller holds mu.
 func (c *Cache) collectHits(n int) {
@@ -156,21 +128,4 @@ func (c *Cache) collectHits(n int) {
 		}
 	}
 	c.handCredit = min(c.handCredit, 0)
-}
-
-// onStoreExit removes an entry that ristretto has evicted or rejected from the index, so that reads miss it.
-func (c *Cache) onStoreExit(e *header, why removalReason) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !c.index.has(e) {
-		return
-	}
-	c.index.remove(e)
-	c.countRemoval(e, why)
-	c.evictOriginal(e, nil)
-	if why == removedRejected {
-		c.window.rejected.add(e.key())
-	} else {
-		c.window.evicted.add(e.key())
-	}
 }

@@ -73,3 +73,8 @@ func powerOfTwoUpTo(n int64) int64 { return 1 << (bits.Len64(uint64(n)) - 1) }
 func allocated(n int) int64 {
 	return int64(cap(append([]byte(nil), make([]byte, n)...)))
 }
+
+// used is the memory of the entries, including deleted ones that ristretto still holds. The caller holds mu.
+func (c *Cache) used() int64 { return c.bytes + c.backlog.deletedBytes }
+
+func (c *Cache) averageCost() int64 { return c.bytes / int64(max(c.entries, 1)) }

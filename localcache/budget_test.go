@@ -205,3 +205,25 @@ func TestSetMaxBytes(t *testing.T) {
 		t.Error("a budget of one byte is accepted")
 	}
 }
+
+func TestReserve(t *testing.T) {
+	c, _ := open(t, Options{})
+	capacityOf := func() int64 {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return c.capacity()
+	}
+	before, capacity := c.Stats().Bytes, capacityOf()
+	c.Reserve(1000)
+	if got := c.Stats().Bytes; got != before+1000 || capacityOf() != capacity-1000 {
+		t.Errorf("%d bytes after %d, and %d for entries after %d", got, before, capacityOf(), capacity)
+	}
+	c.Reserve(largestBudget)
+	if capacityOf() != c.budget.capacity/8 {
+		t.Errorf("%d bytes are left for entries", capacityOf())
+	}
+	c.Reserve(-largestBudget - 1000)
+	if got := c.Stats().Bytes; got != before {
+		t.Errorf("%d bytes, %d before", got, before)
+	}
+}

@@ -128,17 +128,6 @@ func (c *Cache) stripe(k Key) *atomic.Uint64 {
 
 func (c *Cache) closed() bool { return c.shards.Load() == nil }
 
-// Wait blocks until the background work of earlier calls is done. Unservable entries are then deleted, and ristretto
-// has applied the deletions and the admissions that were due. Wait is for tests and measurements. Reads do not need it,
-// because a fill is visible when it returns.
-func (c *Cache) Wait() {
-	select {
-	case c.waitBegins <- struct{}{}:
-		<-c.waitEnds
-	case <-c.stop:
-	}
-}
-
 // Close drops all entries and waits for the cache's goroutines to stop. It may be called at any time, and more than
 // once. Operations in progress end normally. Afterwards Get misses, Fill is refused and Invalidate does nothing.
 func (c *Cache) Close() {

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 )
 
 func TestOptions(t *testing.T) {
@@ -164,80 +163,6 @@ func TestCloseDuringFillAndInvalidation(t *testing.T) {
 		t.Errorf("Fill: %v, Invalidate: %t", result, evicted)
 	}
 	checkBooks(t, c)
-}
-
-func TestStatsAddUp(t *testing.T) {
-	c, s := open(t, Options{MaxBytes: smallestBudget})
-	v := NewView[int](c, "v")
-	var wg sync.WaitGroup
-	var results [fillResults]atomic.Uint64
-	var found [3]atomic.Uint64
-	for g := range 4 {
-		wg.Go(func() {
-			for i := range 8000 {
-				k := Key{hi: uint64(i % 7000 * 31), lo: uint64(i % 7000)}
-				_, r := v.Get(k, Now(), 0)
-				found[r].Add(1)
-				if r == Miss {
-					deadline := Never
-					if i%3 == 0 {
-						deadline = Now().Add(time.Microsecond)
-					}
-					token := v.Token(k, s)
-					if i%50 == 0 {
-						v.Invalidate(k, Tracking)
-					}
-					results[v.Fill(k, token, i, deadline, int64(i%300))].Add(1)
-				}
-				if i%10 == g {
-					v.Invalidate(k, Cause(g%int(causes)))
-				}
-				if i%3000 == 0 {
-					s.Renew(Now())
-				}
-			}
-		})
-	}
-	wg.Wait()
-	fills := c.Stats().Fills
-	if got := [...]uint64{fills.Accepted, fills.Invalidated, fills.Epoch, fills.Capacity, fills.Closed}; got != [...]uint64{
-		results[Filled].Load(), results[FillInvalidated].Load(), results[FillEpoch].Load(), results[FillCapacity].Load(), 0} {
-		t.Errorf("%+v", fills)
-	}
-	if got, want := v.Lookups(), (Lookups{Hits: found[Hit].Load(), Misses: found[Miss].Load(), Stale: found[Stale].Load()}); got != want {
-		t.Errorf("%+v, want %+v", got, want)
-	}
-	sweep(c)
-	checkBooks(t, c)
-}
-
-func TestInstant(t *testing.T) {
-	before := time.Now()
-	now := Now()
-	after := time.Now()
-	if At(before) > now || At(after) < now {
-		t.Errorf("%d is not between %d and %d", now, At(before), At(after))
-	}
-	if got := now.Add(time.Second).Sub(now); got != time.Second {
-		t.Error(got)
-	}
-	for _, test := range []struct {
-		i    Instant
-		d    time.Duration
-		want Instant
-	}{
-		{Never, 1, Never},
-		{Never - 1, 5, Never},
-		{Never, -1, Never - 1},
-		{math.MinInt64 + 1, -5, math.MinInt64},
-		{5, math.MaxInt64, Never},
-		{-5, math.MinInt64, math.MinInt64},
-		{5, -5, 0},
-	} {
-		if got := test.i.Add(test.d); got != test.want {
-			t.Errorf("%d + %d = %d, want %d", test.i, test.d, got, test.want)
-		}
-	}
 }
 
 // bytesOf is what the cache takes without entries.

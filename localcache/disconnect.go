@@ -172,15 +172,6 @@ func (v *view) getKept(k Key, s *Shard, now, notBefore Instant) (value unsafe.Po
 	return e.value(), asOf
 }
 
-// FilledAt returns when the entry of k was filled, servable or not, if there is one.
-func (v *view) FilledAt(k Key) (Instant, bool) {
-	e := v.cache.index.find(k)
-	if e == nil || e.view != v.id || v.closed.Load() {
-		return 0, false
-	}
-	return e.filled(), true
-}
-
 // dropKept removes k's entry from before a disconnect, and invalidates the token from Reread. Another reader has
 // fetched k or is about to, and may get a newer value.
 func (c *Cache) dropKept(k Key) {

@@ -286,16 +286,3 @@ func TestKeptIsInTheOrderOfReads(t *testing.T) {
 		}
 	}
 }
-
-func TestFilledAt(t *testing.T) {
-	c, s := open(t, Options{})
-	v := NewView[string](c, "v")
-	k := v.Key("k")
-	if _, ok := v.FilledAt(k); ok {
-		t.Error("a key that is not there was filled")
-	}
-	mustFill(t, v, k, v.Token(k, s), "value", Never, 0)
-	if filled, ok := v.FilledAt(k); !ok || filled > Now() {
-		t.Errorf("filled at %d, %v", filled, ok)
-	}
-}

@@ -78,16 +78,3 @@ func originOf(epoch uint64, shard uint32) origin { return origin(epoch<<shardBit
 
 func (o origin) epoch() uint64 { return uint64(o) >> shardBits }
 func (o origin) shard() int    { return int(o % maxShards) }
-
-// removalReason says why an entry was removed from the cache.
-type removalReason uint8
-
-const (
-	removedCapacity    removalReason = iota // evicted to make room
-	removedExpired                          // its deadline had passed
-	removedRejected                         // not admitted by ristretto, or dropped from the window in a flood of fills
-	removedInvalidated                      // by Invalidate
-	removedFlushed                          // its epoch has ended, or its view or cache was closed
-	removedReplaced                         // a later fill took its place
-	removalReasons
-)

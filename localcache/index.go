@@ -270,3 +270,24 @@ func (p *page) all(yield func(*header) bool) {
 		}
 	}
 }
+
+// pages returns a snapshot of the index's list of pages.
+func (c *Cache) pages() []*page {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.index.snapshot()
+}
+
+// visit calls each for the entries of a page under mu, so fills and invalidations wait for one page only. It returns
+// false if the cache is closed.
+func (c *Cache) visit(p *page, each func(*header)) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	split := c.index.pages[p.number] != p // A page that was split is an outdated copy, which may list removed entries.
+	for e := range p.all {
+		if !split || c.index.has(e) {
+			each(e)
+		}
+	}
+	return !c.closed()
+}

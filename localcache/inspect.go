@@ -2,7 +2,6 @@ package localcache
 
 import (
 	"iter"
-	"sync"
 	"time"
 	"unsafe"
 )
@@ -127,41 +126,11 @@ func (v *view) all(yield func(Info, unsafe.Pointer) bool) {
 	}
 }
 
-// Invalidation describes an invalidation that evicted an entry.
-type Invalidation struct {
-	Cause Cause
-	At    Instant
-}
-
-// LastInvalidation returns the last invalidation that evicted an entry of k, if it is still remembered. The cache
-// remembers one for each of 1,024 groups of keys.
-func (v *view) LastInvalidation(k Key) (Invalidation, bool) { return v.cache.recent.last(k) }
-
-const (
-	recentGroups = 1024
-	recentBytes  = recentGroups * 40
-)
-
-type recentInvalidations [recentGroups]struct {
-	mu   sync.Mutex
-	key  Key
-	what Invalidation
-}
-
-func (r *recentInvalidations) add(k Key, cause Cause) {
-	now := Now()
-	group := &r[k.hi%recentGroups]
-	group.mu.Lock()
-	defer group.mu.Unlock()
-	group.key, group.what = k, Invalidation{Cause: cause, At: now}
-}
-
-func (r *recentInvalidations) last(k Key) (Invalidation, bool) {
-	group := &r[k.hi%recentGroups]
-	group.mu.Lock()
-	defer group.mu.Unlock()
-	if group.key != k {
-		return Invalidation{}, false
+// FilledAt returns when the entry of k was filled, servable or not, if there is one.
+func (v *view) FilledAt(k Key) (Instant, bool) {
+	e := v.cache.index.find(k)
+	if e == nil || e.view != v.id || v.closed.Load() {
+		return 0, false
 	}
-	return group.what, true
+	return e.filled(), true
 }

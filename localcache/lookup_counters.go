@@ -61,3 +61,17 @@ const (
 	smallestStack = 2 << 10
 	goldenRatio   = 0x9E3779B97F4A7C15 // of 2⁶⁴: its multiples are spread evenly
 )
+
+// grow allocates the view's striped hit counters at its first hit, and charges the budget for them.
+func (v *view) grow() {
+	c := v.cache
+	c.shardsMu.Lock()
+	defer c.shardsMu.Unlock()
+	if !v.found.grown.Load() {
+		before := v.bytes()
+		v.found.grow()
+		if !v.closed.Load() { // a closed view would never release the reservation
+			c.Reserve(v.bytes() - before)
+		}
+	}
+}

@@ -1,5 +1,7 @@
 package localcache
 
+import "math/bits"
+
 // A window is the LRU queue that holds new entries before they are offered to ristretto, as in W-TinyLFU. A fill is
 // visible there at once, and a key can collect hits before ristretto judges it by frequency.
 //
@@ -55,4 +57,53 @@ func (w *window) adapt(e *header, room int64) {
 		w.target -= windowStep * e.cost()
 	}
 	w.target = min(max(w.target, room*minWindow/100), room*maxWindow/100)
+}
+
+// windowTarget returns the bytes that the LRU window should hold. That is at least two entries of average cost, within
+// the limit of maxWindow. The caller holds mu.
+func (c *Cache) windowTarget(room int64) int64 {
+	return min(max(c.window.target, 2*c.averageCost()), room*maxWindow/100)
+}
+
+// leastRecent returns the entry that is next to leave the window, which must not be empty. An entry that was hit gets
+// another turn. The caller holds mu.
+func (c *Cache) leastRecent() *header {
+	const maxTurns = 64
+	for range maxTurns {
+		e := c.window.oldest()
+		hits := e.takeHits(maxHits)
+		if hits == 0 {
+			break
+		}
+		c.window.remove(e)
+		c.window.push(e)
+		c.reportHits(e, hits)
+	}
+	return c.window.oldest()
+}
+
+// ghosts are the fingerprints of keys that ristretto recently rejected or evicted. A new fill of such a key resizes the
+// LRU window: see window.adapt. A later key overwrites an earlier key in the same slot.
+type ghosts []uint32
+
+// newGhosts remembers a quarter as many keys as the cache has entries.
+func newGhosts(entries int) ghosts { return make(ghosts, entries/4) }
+
+func (g ghosts) bytes() int64 { return int64(len(g)) * 4 }
+
+func (g ghosts) slot(k Key) *uint32 {
+	i, _ := bits.Mul64(k.hi, uint64(len(g)))
+	return &g[i]
+}
+
+func (g ghosts) add(k Key) { *g.slot(k) = uint32(k.lo) | 1 }
+
+// remove reports whether k is remembered, and forgets it.
+func (g ghosts) remove(k Key) bool {
+	slot := g.slot(k)
+	if *slot != uint32(k.lo)|1 {
+		return false
+	}
+	*slot = 0
+	return true
 }

@@ -63,22 +63,21 @@ func TestCarry(t *testing.T) {
 	}
 }
 
-func TestDerive(t *testing.T) {
-	c, err := New(Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	view := NewView[string](c, "derive")
-	seen := make(map[Key]bool)
-	for _, name := range []string{"a", "b"} {
-		k := view.Key(name)
-		seen[k] = true
-		for n := range uint64(1000) {
-			seen[k.Derive(n+1)] = true
+func TestRefillReplacesAtOnce(t *testing.T) {
+	c, s := open(t, Options{})
+	v := NewView[int](c, "v")
+	k := v.Key("k")
+	for i := range 100 {
+		mustFill(t, v, k, v.Token(k, s), i, Never, 0)
+		if i == 0 {
+			c.Wait()
+		}
+		if got, r := v.Get(k, Now(), 0); r != Hit || *got != i {
+			t.Fatalf("fill %d: %v", i, r)
 		}
 	}
-	if len(seen) != 2002 {
-		t.Errorf("%d different keys, want 2002", len(seen))
+	if e := c.Stats().Evictions; e.Replaced != 99 {
+		t.Errorf("%+v", e)
 	}
+	checkBooks(t, c)
 }

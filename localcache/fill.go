@@ -1,0 +1,189 @@
+package localcache
+
+import (
+	"math"
+	"sync/atomic"
+	"unsafe"
+)
+
+// A fill checks the token's generation and inserts the entry. An invalidation increments the generation and removes the
+// entry. Each is one short critical section under Cache.mu. Otherwise this could happen:
+//
+//  1. A fill finds its token's generation current.
+//  2. An invalidation increments the generation, and finds no entry to remove.
+//  3. The fill inserts the old value, which stays until it expires.
+
+// FillResult is the outcome of [View.Fill].
+type FillResult uint8
+
+const (
+	// Filled: the value is visible. ristretto decides later whether it stays.
+	Filled FillResult = iota
+	// FillInvalidated: the key, or another key of its stripe (group of keys), was invalidated after the token was
+	// taken.
+	FillInvalidated
+	// FillEpoch: the shard was not live when the token was taken, or its epoch has ended since.
+	FillEpoch
+	// FillCapacity: the value is larger than the part of the budget that entries may use, or than 8 GiB.
+	FillCapacity
+	// FillClosed: the cache or the view is closed.
+	FillClosed
+
+	fillResults
+)
+
+// String returns "filled", "invalidated", "epoch", "capacity" or "closed".
+func (r FillResult) String() string {
+	switch r {
+	case Filled:
+		return "filled"
+	case FillInvalidated:
+		return "invalidated"
+	case FillEpoch:
+		return "epoch"
+	case FillCapacity:
+		return "capacity"
+	default:
+		return "closed"
+	}
+}
+
+// Fill stores a value that was fetched after the token was taken. The caller computes deadline from the value's TTL, or
+// passes [Never]. cost is the heap in bytes behind the value's pointers, such as the contents of a string or slice. A
+// negative cost counts as zero. Fill adds the size of the entry itself, which includes V.
+//
+// A token for another key counts as invalidated, if Fill can detect it. Either of two overlapping fills of a key may
+// win. Once the later of two fills has returned, the earlier value is no longer served. Fill does not wait for
+// ristretto.
+func (v *View[V]) Fill(k Key, t Token, value V, deadline Instant, cost int64) FillResult {
+	result := v.check(k, t, cost)
+	if result != Filled {
+		return v.refuse(k, t, result)
+	}
+	e := &entry[V]{value: value}
+	return v.put(k, t, &e.header, deadline, cost)
+}
+
+// check rejects a fill early, to save work. The authoritative checks come later, under the lock or at the read:
+// Cache.put checks for an invalidation since the token was taken, and reads check the shard's epoch.
+func (v *view) check(k Key, t Token, cost int64) FillResult {
+	c := v.cache
+	switch {
+	case v.closed.Load() || c.closed():
+		return FillClosed
+	case !t.Live() || t.shard.cache != c || t.shard.state().fill != t.epoch:
+		return FillEpoch
+	case t.stripe != c.stripe(k) || t.stripe.Load() != t.generation:
+		return FillInvalidated
+	case v.cost(cost) > maxCost:
+		return FillCapacity
+	}
+	return Filled
+}
+
+// refuse counts a fill that check has rejected.
+func (v *view) refuse(k Key, t Token, result FillResult) FillResult {
+	c := v.cache
+	if result == FillEpoch && t.shard != nil && t.shard.cache == c && t.shard.Keeps() {
+		c.dropKept(k) // the refused value may be newer than k's retained entry, which must not be served after it
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.fills[result]++
+	return result
+}
+
+// put completes a new entry, and stores it.
+func (v *view) put(k Key, t Token, e *header, deadline Instant, cost int64) FillResult {
+	e.hi, e.lo = k.hi, k.lo
+	e.origin = originOf(t.epoch, t.shard.index)
+	e.deadline = deadline
+	e.seen.Store(uint64(Now()) << hitBits)
+	e.view = v.id
+	e.weight = weightOf(v.cost(cost))
+	return v.cache.put(e, t, &v.closed)
+}
+
+// cost is what the budget is charged for a payload.
+func (v *view) cost(payload int64) int64 {
+	payload = max(payload, 0)
+	if payload > math.MaxInt64-v.overhead {
+		return math.MaxInt64
+	}
+	return v.overhead + payload
+}
+
+// put inserts an entry, and counts the fill. It refuses if the cache or the view is closed, if the entry is too large,
+// or if an invalidation has reached the key's stripe (group of keys) since the token t was taken.
+func (c *Cache) put(e *header, t Token, closed *atomic.Bool) (result FillResult) {
+	c.beforeLock(e.key())
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	defer func() { c.fills[result]++ }()
+	room, slack := c.room()
+	switch {
+	case closed.Load() || c.closed():
+		return FillClosed
+	case t.stripe.Load() != t.generation:
+		return FillInvalidated
+	case e.cost() > room:
+		return FillCapacity
+	}
+	if old := c.index.find(e.key()); old != nil {
+		why := removedReplaced
+		if old.deadline != Never && old.deadline <= Now() {
+			why = removedExpired
+		}
+		c.index.replace(old, e) // in one step, so that no read misses
+		c.release(old, why)
+	} else {
+		for victim := c.index.add(e); victim != nil; victim = c.index.add(e) {
+			c.drop(victim, removedCapacity)
+			c.evictOriginal(victim, e)
+		}
+	}
+	// If fills outpace the maintenance goroutine and exceed the budget, drop as many bytes of the LRU window's oldest
+	// entries as this fill adds. A flood of fills then costs hits, but neither memory nor time. The dropped keys do not
+	// enter window.rejected: ristretto has not judged them, so their return says nothing about the window's size.
+	for shed := int64(0); shed < e.cost() && c.window.entries > 0 && c.used()+min(e.cost(), slack/2) > room+slack; {
+		oldest := c.leastRecent()
+		shed += oldest.cost()
+		c.drop(oldest, removedRejected)
+		c.evictOriginal(oldest, e)
+		c.backlog.accessed(oldest, 1) // ristretto still counts the miss that led to this entry
+	}
+	c.entries++
+	c.bytes += e.cost()
+	c.window.adapt(e, room)
+	c.window.push(e)
+	if c.batchDue() {
+		c.drainRequests.Give()
+	}
+	return Filled
+}
+
+// Carry returns the cached value of k, if the caller may merge it with new data and fill the result under t. One key
+// can thus hold a set of values, where each addition refills the whole set.
+//
+// The entry must be of t's epoch, and k must not have been invalidated since t was taken. A later invalidation cancels
+// the fill under t. The value may have expired. It is shared and must not be modified.
+//
+// Carry often returns nil for an entry that [View.Get] would serve: a later invalidation of another key in the stripe
+// is enough.
+func (v *View[V]) Carry(k Key, t Token) *V { return (*V)(v.carry(k, t)) }
+
+func (v *view) carry(k Key, t Token) unsafe.Pointer {
+	c := v.cache
+	if !t.Live() || v.closed.Load() || c.closed() {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	// An invalidation removes its key's entry, so an entry that is still in the index is valid. If t is current, no
+	// invalidation of k has arrived since the caller took t either.
+	e := c.index.find(k)
+	if e == nil || e.view != v.id || e.origin != originOf(t.epoch, t.shard.index) || t.stripe.Load() != t.generation {
+		return nil
+	}
+	return e.value()
+}

@@ -1,0 +1,129 @@
+package localcache
+
+import (
+	"sync"
+	"time"
+)
+
+// Cause is the origin of an invalidation.
+type Cause uint8
+
+const (
+	// Tracking: the server pushed an invalidation.
+	Tracking Cause = iota
+	// Broadcast: another node sent one over the bus.
+	Broadcast
+	// Local: this process wrote.
+	Local
+
+	causes
+	uncounted // the cause of View.Discard, which the statistics do not count as an invalidation
+)
+
+// String returns "tracking", "broadcast" or "local".
+func (c Cause) String() string {
+	switch c {
+	case Tracking:
+		return "tracking"
+	case Broadcast:
+		return "broadcast"
+	default:
+		return "local"
+	}
+}
+
+// Invalidate evicts k and invalidates all its earlier tokens. No Get that begins after Invalidate returns serves a
+// value filled with such a token. It reports whether there was an entry to evict.
+func (v *view) Invalidate(k Key, cause Cause) (evicted bool) {
+	if v.closed.Load() || !v.cache.invalidate(k, cause) {
+		return false
+	}
+	v.cache.recent.add(k, cause)
+	return true
+}
+
+// Discard is [View.Invalidate] for a change that is no write, such as the caller's own load. It does not count as an
+// invalidation, and an evicted entry counts as replaced.
+func (v *view) Discard(k Key) (evicted bool) {
+	return !v.closed.Load() && v.cache.invalidate(k, uncounted)
+}
+
+// invalidate removes the key's entry. It also increments the invalidation counter of the key's stripe (group of keys),
+// so that a fetch in progress cannot fill the old value.
+func (c *Cache) invalidate(k Key, cause Cause) (evicted bool) {
+	c.beforeLock(k)
+	// The key's invalidation counter and index bucket are seldom in the CPU cache when an invalidation arrives. Loading
+	// both before the lock overlaps the two CPU cache misses.
+	stripe := c.stripe(k)
+	stripe.Load()
+	c.index.first(k).tags.Load()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed() {
+		return false
+	}
+	stripe.Add(1)
+	e := c.index.find(k)
+	switch {
+	case e == nil && cause == uncounted:
+		return false
+	case e == nil:
+		c.absent[cause]++
+		return false
+	case e.deadline <= Now().Add(ttlRounding):
+		c.drop(e, removedExpired)
+		// The entry counts as expired. An invalidation from Redis probably reports that same expiry, so it is not
+		// counted. Other invalidations count as having found no entry.
+		if cause == Broadcast || cause == Local {
+			c.absent[cause]++
+		}
+	case cause == uncounted:
+		c.drop(e, removedReplaced)
+	default:
+		c.drop(e, removedInvalidated)
+		c.evicted[cause]++
+	}
+	return true
+}
+
+// ttlRounding is how much earlier a key may expire in Redis than in L1, because Redis reports TTLs in milliseconds.
+const ttlRounding = time.Millisecond
+
+// Invalidation describes an invalidation that evicted an entry.
+type Invalidation struct {
+	Cause Cause
+	At    Instant
+}
+
+// LastInvalidation returns the last invalidation that evicted an entry of k, if it is still remembered. The cache
+// remembers one for each of 1,024 groups of keys.
+func (v *view) LastInvalidation(k Key) (Invalidation, bool) { return v.cache.recent.last(k) }
+
+const (
+	recentGroups = 1024
+	recentBytes  = recentGroups * 40
+)
+
+type recentInvalidations [recentGroups]struct {
+	mu   sync.Mutex
+	key  Key
+	what Invalidation
+}
+
+func (r *recentInvalidations) add(k Key, cause Cause) {
+	now := Now()
+	group := &r[k.hi%recentGroups]
+	group.mu.Lock()
+	defer group.mu.Unlock()
+	group.key, group.what = k, Invalidation{Cause: cause, At: now}
+}
+
+func (r *recentInvalidations) last(k Key) (Invalidation, bool) {
+	group := &r[k.hi%recentGroups]
+	group.mu.Lock()
+	defer group.mu.Unlock()
+	if group.key != k {
+		return Invalidation{}, false
+	}
+	return group.what, true
+}
