@@ -33,7 +33,8 @@ func (b *backlog) accessed(e *header, times int) {
 // goroutine. The caller holds mu.
 func (c *Cache) batchDue() bool {
 	room, slack := c.room()
-	return c.window.bytes > c.windowTarget(room)+min(slack/4, batchEntries/2*c.averageCost()) || c.used() > room+slack/2
+	windowLimit := c.windowTarget(room) + min(slack/4, batchEntries/2*c.averageCost())
+	return c.window.bytes > windowLimit || c.used() > room+slack/2
 }
 
 // drainBacklog passes the queued accesses, deletions and new entries to ristretto. It takes a limited number of steps,
@@ -76,7 +77,8 @@ func (c *Cache) nextBatch() (b batch, ok bool) {
 		return batch{}, false
 	}
 	left := max(len(c.backlog.deleted)-batchEntries, 0)
-	b.deleted, b.last = slices.Clone(c.backlog.deleted[left:]), left == 0
+	b.deleted = slices.Clone(c.backlog.deleted[left:])
+	b.last = left == 0
 	c.backlog.deleted = slices.Delete(c.backlog.deleted, left, len(c.backlog.deleted))
 	room, slack := c.room()
 	target := c.windowTarget(room)
@@ -100,7 +102,8 @@ func (c *Cache) nextBatch() (b batch, ok bool) {
 	for _, e := range b.offered {
 		c.backlog.accessed(e, 1)
 	}
-	b.maxCost, b.tolerance = max(room-min(c.window.bytes, target), 1), slack/4
+	b.maxCost = max(room-min(c.window.bytes, target), 1)
+	b.tolerance = slack / 4
 	return b, true
 }
 

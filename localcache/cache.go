@@ -34,7 +34,8 @@ func (o Options) withDefaults() Options {
 
 func (o Options) validate() error {
 	if o.MaxBytes < smallestBudget || o.MaxBytes > largestBudget {
-		return fmt.Errorf("localcache: Options.MaxBytes is %d; it counts bytes, and must be from %d MiB to %d TiB, or 0 for %d MiB",
+		return fmt.Errorf("localcache: Options.MaxBytes is %d; it counts bytes, "+
+			"and must be from %d MiB to %d TiB, or 0 for %d MiB",
 			o.MaxBytes, smallestBudget>>20, largestBudget>>40, defaultMaxBytes>>20)
 	}
 	return nil

@@ -22,7 +22,8 @@ func (s *Shard) Hold() {
 	s.update(func(row *shardState) {
 		if row.epoch != epochNone {
 			row.keep()
-			row.paused, row.epoch, row.fill = row.epoch, epochNone, epochNone
+			row.paused = row.epoch
+			row.stopServing()
 		}
 	})
 }
@@ -34,7 +35,9 @@ func (s *Shard) Doubt() {
 		if row.epoch != epochNone {
 			row.keep()
 		}
-		row.epoch, row.fill, row.paused, row.keptAsOf = epochNone, epochNone, epochNone, math.MinInt64
+		row.stopServing()
+		row.paused = epochNone
+		row.keptAsOf = math.MinInt64
 	})
 }
 
@@ -44,13 +47,14 @@ func (s *Shard) Doubt() {
 func (s *Shard) Resume(asOf Instant) (resumed bool) {
 	s.update(func(row *shardState) {
 		epoch := max(row.paused, row.epoch)
-		if resumed = epoch != epochNone && row.fill == epochNone; !resumed {
+		resumed = epoch != epochNone && row.fill == epochNone
+		if !resumed {
 			return
 		}
 		if row.kept == epoch {
 			row.kept = epochNone
 		}
-		row.epoch, row.fill, row.paused = epoch, epoch, epochNone
+		row.goLive(epoch)
 		// Token.Current compares last. Without a new value, a fetch that began during this outage would look up to date
 		// again during the next outage, and readers would share its old result.
 		row.last = lastEpoch.Add(1)
@@ -74,8 +78,7 @@ func (s *Shard) Restart(asOf Instant) uint64 {
 	var epoch uint64
 	s.update(func(row *shardState) {
 		row.keep() // after Freeze, no Hold has retained the old entries yet
-		epoch = lastEpoch.Add(1)
-		row.epoch, row.fill, row.last, row.paused = epoch, epoch, epoch, epochNone
+		epoch = row.beginEpoch()
 		row.asOf = max(row.asOf, asOf)
 	})
 	return epoch
@@ -138,7 +141,10 @@ func (v *view) keptEntry(k Key, s *Shard) (*header, Instant) {
 	s.mustBelongTo(v.cache)
 	state := s.state() // before the lookup, so that the watermark is not newer than the entry
 	e := v.cache.index.find(k)
-	if e == nil || e.view != v.id || e.origin.shard() != int(s.index) || !state.keeps(e.origin.epoch()) || v.closed.Load() {
+	if e == nil || e.view != v.id || v.closed.Load() {
+		return nil, 0
+	}
+	if e.origin.shard() != int(s.index) || !state.keeps(e.origin.epoch()) {
 		return nil, 0
 	}
 	return e, state.keptAsOf

@@ -84,7 +84,8 @@ func (v *view) check(k Key, t Token, cost int64) FillResult {
 // refuse counts a fill that check has rejected.
 func (v *view) refuse(k Key, t Token, result FillResult) FillResult {
 	c := v.cache
-	if result == FillEpoch && t.shard != nil && t.shard.cache == c && t.shard.Keeps() {
+	ownShard := t.shard != nil && t.shard.cache == c
+	if result == FillEpoch && ownShard && t.shard.Keeps() {
 		c.dropKept(k) // the refused value may be newer than k's retained entry, which must not be served after it
 	}
 	c.mu.Lock()
@@ -129,29 +130,8 @@ func (c *Cache) put(e *header, t Token, closed *atomic.Bool) (result FillResult)
 	case e.cost() > room:
 		return FillCapacity
 	}
-	if old := c.index.find(e.key()); old != nil {
-		why := removedReplaced
-		if old.deadline != Never && old.deadline <= Now() {
-			why = removedExpired
-		}
-		c.index.replace(old, e) // in one step, so that no read misses
-		c.release(old, why)
-	} else {
-		for victim := c.index.add(e); victim != nil; victim = c.index.add(e) {
-			c.drop(victim, removedCapacity)
-			c.evictOriginal(victim, e)
-		}
-	}
-	// If fills outpace the maintenance goroutine and exceed the budget, drop as many bytes of the LRU window's oldest
-	// entries as this fill adds. A flood of fills then costs hits, but neither memory nor time. The dropped keys do not
-	// enter window.rejected: ristretto has not judged them, so their return says nothing about the window's size.
-	for shed := int64(0); shed < e.cost() && c.window.entries > 0 && c.used()+min(e.cost(), slack/2) > room+slack; {
-		oldest := c.leastRecent()
-		shed += oldest.cost()
-		c.drop(oldest, removedRejected)
-		c.evictOriginal(oldest, e)
-		c.backlog.accessed(oldest, 1) // ristretto still counts the miss that led to this entry
-	}
+	c.addToIndex(e)
+	c.shedForFill(e, room, slack)
 	c.entries++
 	c.bytes += e.cost()
 	c.window.adapt(e, room)
@@ -160,6 +140,44 @@ func (c *Cache) put(e *header, t Token, closed *atomic.Bool) (result FillResult)
 		c.drainRequests.Give()
 	}
 	return Filled
+}
+
+// addToIndex makes e visible to reads. It replaces the key's older entry, or evicts others if the index has no free
+// slot for the key. The caller holds mu.
+func (c *Cache) addToIndex(e *header) {
+	old := c.index.find(e.key())
+	if old == nil {
+		for victim := c.index.add(e); victim != nil; victim = c.index.add(e) {
+			c.drop(victim, removedCapacity)
+			c.evictOriginal(victim, e)
+		}
+		return
+	}
+	why := removedReplaced
+	if old.deadline != Never && old.deadline <= Now() {
+		why = removedExpired
+	}
+	c.index.replace(old, e) // in one step, so that no read misses
+	c.release(old, why)
+}
+
+// shedForFill keeps the budget while fills outpace the maintenance goroutine. It drops the LRU window's oldest entries,
+// about as many bytes as e adds. A flood of fills then costs hits, but neither memory nor time. The caller holds mu.
+//
+// The dropped keys do not enter window.rejected. ristretto has not judged them, so a later fill of such a key says
+// nothing about the window's size.
+func (c *Cache) shedForFill(e *header, room, slack int64) {
+	for shed := int64(0); shed < e.cost() && c.window.entries > 0; {
+		fits := c.used()+min(e.cost(), slack/2) <= room+slack
+		if fits {
+			return
+		}
+		oldest := c.leastRecent()
+		shed += oldest.cost()
+		c.drop(oldest, removedRejected)
+		c.evictOriginal(oldest, e)
+		c.backlog.accessed(oldest, 1) // ristretto still counts the miss that led to this entry
+	}
 }
 
 // Carry returns the cached value of k, if the caller may merge it with new data and fill the result under t. One key

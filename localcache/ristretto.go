@@ -51,8 +51,8 @@ const (
 	probeKey = 0
 )
 
-// numCounters returns ristretto's NumCounters. ristretto rounds its sketch and its Bloom filter up to powers of two, and
-// 13/16 of a power of two just fills the filter.
+// numCounters returns ristretto's NumCounters. ristretto rounds its sketch and its Bloom filter up to powers of two,
+// and 13/16 of a power of two just fills the filter.
 func numCounters(planned int) int64 { return powerOfTwoUpTo(countersPerEntry*int64(planned)) * 13 / 16 }
 
 // storeBytes returns the heap of a ristretto cache that was sized for planned entries and has held at most peak
@@ -102,7 +102,8 @@ func (k Key) storeKey() uint64 { return k.lo ^ k.hi*goldenRatio }
 // goroutine that drains them.
 func (s *store) report(key uint64) {
 	s.cache.Get(key)
-	if s.reported++; s.reported == s.burst {
+	s.reported++
+	if s.reported == s.burst {
 		s.reported = 0
 		runtime.Gosched()
 	}

@@ -24,11 +24,12 @@ func (c *Cache) resize() {
 	c.store = openStore(planned, c.onStoreExit)
 	for _, p := range pages {
 		var stored []*header
-		if !c.visit(p, func(e *header) {
+		open := c.visit(p, func(e *header) {
 			if !e.inWindow() {
 				stored = append(stored, e)
 			}
-		}) {
+		})
+		if !open {
 			return
 		}
 		for _, e := range stored {
@@ -63,7 +64,9 @@ func (c *Cache) replan() (planned int, pages []*page) {
 	if !emptied && !outdated {
 		return 0, nil
 	}
-	c.planned, c.plannedAt, c.peak = planned, c.fills[Filled], c.entries-c.window.entries
+	c.planned = planned
+	c.plannedAt = c.fills[Filled]
+	c.peak = c.entries - c.window.entries
 	c.window.plan(planned)
 	c.backlog.deleted, c.backlog.deletedBytes = nil, 0
 	return planned, c.index.snapshot()

@@ -34,6 +34,33 @@ type shardState struct {
 	keptAsOf Instant // the watermark at the disconnect that ended that epoch
 }
 
+// beginEpoch makes the shard live in a new epoch, and returns that epoch.
+func (row *shardState) beginEpoch() uint64 {
+	epoch := lastEpoch.Add(1)
+	row.goLive(epoch)
+	row.last = epoch
+	return epoch
+}
+
+// goLive lets the shard serve and accept the entries of an epoch.
+func (row *shardState) goLive(epoch uint64) {
+	row.epoch = epoch
+	row.fill = epoch
+	row.paused = epochNone
+}
+
+// stopServing ends the shard's hits and fills.
+func (row *shardState) stopServing() {
+	row.epoch = epochNone
+	row.fill = epochNone
+}
+
+// discardKept gives up the entries from before a disconnect, and the chance to resume their epoch.
+func (row *shardState) discardKept() {
+	row.paused = epochNone
+	row.kept = epochNone
+}
+
 // A shardTable has the state of all shards, and is immutable once published. A read must load the table before it looks
 // up the key. The other order allows this:
 //
@@ -60,7 +87,8 @@ func (c *Cache) NewShard() *Shard {
 	table := slices.Clone(*old)
 	i := slices.IndexFunc(table, func(row shardState) bool { return row.owner == nil })
 	if i < 0 {
-		if i = len(table); i == maxShards {
+		i = len(table)
+		if i == maxShards {
 			return s
 		}
 		table = append(table, shardState{})
@@ -78,8 +106,8 @@ func (c *Cache) NewShard() *Shard {
 func (s *Shard) Renew(asOf Instant) uint64 {
 	var epoch uint64
 	s.update(func(row *shardState) {
-		epoch = lastEpoch.Add(1)
-		row.epoch, row.fill, row.last, row.paused, row.kept = epoch, epoch, epoch, epochNone, epochNone
+		epoch = row.beginEpoch()
+		row.discardKept()
 		row.asOf = max(row.asOf, asOf)
 	})
 	return epoch
@@ -91,8 +119,8 @@ func (s *Shard) Renew(asOf Instant) uint64 {
 func (s *Shard) RenewUnconfirmed() uint64 {
 	var epoch uint64
 	s.update(func(row *shardState) {
-		epoch = lastEpoch.Add(1)
-		row.epoch, row.fill, row.last, row.paused, row.kept = epoch, epoch, epoch, epochNone, epochNone
+		epoch = row.beginEpoch()
+		row.discardKept()
 		row.asOf = math.MinInt64
 	})
 	return epoch
@@ -102,7 +130,8 @@ func (s *Shard) RenewUnconfirmed() uint64 {
 // [Shard.Renew]. A suspended shard stays suspended, and a frozen shard becomes suspended.
 func (s *Shard) Flush() {
 	s.update(func(row *shardState) {
-		row.last, row.paused, row.kept = lastEpoch.Add(1), epochNone, epochNone
+		row.discardKept()
+		row.last = lastEpoch.Add(1)
 		if row.fill != epochNone {
 			row.fill = row.last
 		}
@@ -125,7 +154,8 @@ func (c *Cache) Flush() {
 // as with Renew.
 func (s *Shard) Suspend() {
 	s.update(func(row *shardState) {
-		row.epoch, row.fill, row.paused, row.kept = epochNone, epochNone, epochNone, epochNone
+		row.stopServing()
+		row.discardKept()
 	})
 }
 
@@ -192,13 +222,16 @@ func (s *Shard) update(change func(*shardState)) {
 		return
 	}
 	c.shards.Store(&table)
-	if before.epoch != epochNone && before.epoch != after.epoch || before.kept != epochNone && after.kept == epochNone {
+	epochEnded := before.epoch != epochNone && before.epoch != after.epoch
+	keptDiscarded := before.kept != epochNone && after.kept == epochNone
+	if epochEnded || keptDiscarded {
 		c.sweepRequests.Give()
 	}
 }
 
 func (s *Shard) mustBelongTo(c *Cache) {
 	if s.cache != c {
-		panic(fmt.Sprintf("localcache: shard %d belongs to another Cache; use one made by this cache's NewShard", s.index))
+		panic(fmt.Sprintf("localcache: shard %d belongs to another Cache; use one made by this cache's NewShard",
+			s.index))
 	}
 }

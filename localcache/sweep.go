@@ -38,11 +38,12 @@ func (c *Cache) sweep() {
 // that only entries that are still read rank first in [Shard.Kept].
 func (c *Cache) sweepEntry(e *header, now Instant, closedViews map[uint32]struct{}) {
 	table := c.shards.Load()
-	_, closed := closedViews[e.view]
+	_, viewClosed := closedViews[e.view]
+	epochOver := table == nil || !table.has(e.origin) && !table.keeps(e.origin)
 	switch {
 	case e.deadline <= now:
 		c.drop(e, removedExpired)
-	case closed || table == nil || !table.has(e.origin) && !table.keeps(e.origin):
+	case viewClosed || epochOver:
 		c.drop(e, removedFlushed)
 	case e.hits() == maxHits:
 		c.reportHits(e, e.takeHits(1))

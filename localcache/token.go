@@ -35,7 +35,8 @@ func (v *view) Token(k Key, s *Shard) Token {
 func (v *view) token(k Key, s *Shard) (t Token, keeps bool) {
 	stripe := v.cache.stripe(k)
 	generation, state := stripe.Load(), s.state()
-	return Token{shard: s, stripe: stripe, generation: generation, epoch: state.fill, last: state.last}, state.kept != epochNone
+	t = Token{shard: s, stripe: stripe, generation: generation, epoch: state.fill, last: state.last}
+	return t, state.kept != epochNone
 }
 
 // Current reports whether a value fetched since the token was taken is as fresh as one fetched now. The key must not

@@ -31,7 +31,8 @@ func (c *Cache) reportHits(e *header, hits int) {
 		return
 	}
 	if twin := c.index.find(e.key().Twin()); twin != nil {
-		if c.backlog.accessed(twin, hits); twin.inWindow() {
+		c.backlog.accessed(twin, hits)
+		if twin.inWindow() {
 			c.window.remove(twin)
 			c.window.push(twin)
 		}
