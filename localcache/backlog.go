@@ -56,7 +56,7 @@ func (c *Cache) drainBacklog() {
 		if b.last {
 			c.store.shrink(b.tolerance)
 		}
-		c.finish(b)
+		c.finishBatch(b)
 	}
 }
 
@@ -107,8 +107,8 @@ func (c *Cache) nextBatch() (b batch, ok bool) {
 	return b, true
 }
 
-// finish updates the byte count and the peak size after ristretto has applied a batch.
-func (c *Cache) finish(b batch) {
+// finishBatch updates the byte count and the peak size after ristretto has applied a batch.
+func (c *Cache) finishBatch(b batch) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, e := range b.deleted {

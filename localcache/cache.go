@@ -81,7 +81,7 @@ type Cache struct {
 	shardsMu    sync.Mutex          // guards the replacement of shards and closedViews
 	closedViews map[uint32]struct{} // closed views that may still have entries
 
-	// beforeLock is a test hook. Cache.put and Cache.invalidate call it before locking mu.
+	// beforeLock is a test hook. Cache.insert and Cache.invalidate call it before locking mu.
 	beforeLock func(Key)
 
 	store *store // the ristretto cache; only the maintenance goroutine uses it

@@ -65,7 +65,7 @@ func (v *View[V]) Fill(k Key, t Token, value V, deadline Instant, cost int64) Fi
 }
 
 // check rejects a fill early, to save work. The authoritative checks come later, under the lock or at the read:
-// Cache.put checks for an invalidation since the token was taken, and reads check the shard's epoch.
+// Cache.insert checks for an invalidation since the token was taken, and reads check the shard's epoch.
 func (v *view) check(k Key, t Token, cost int64) FillResult {
 	c := v.cache
 	switch {
@@ -102,7 +102,7 @@ func (v *view) put(k Key, t Token, e *header, deadline Instant, cost int64) Fill
 	e.seen.Store(uint64(Now()) << hitBits)
 	e.view = v.id
 	e.weight = weightOf(v.cost(cost))
-	return v.cache.put(e, t, &v.closed)
+	return v.cache.insert(e, t, &v.closed)
 }
 
 // cost is what the budget is charged for a payload.
@@ -114,9 +114,9 @@ func (v *view) cost(payload int64) int64 {
 	return v.overhead + payload
 }
 
-// put inserts an entry, and counts the fill. It refuses if the cache or the view is closed, if the entry is too large,
-// or if an invalidation has reached the key's stripe (group of keys) since the token t was taken.
-func (c *Cache) put(e *header, t Token, closed *atomic.Bool) (result FillResult) {
+// insert adds an entry, and counts the fill. It refuses if the cache or the view is closed, or the entry is too large.
+// It also refuses if an invalidation has reached the key's stripe (group of keys) since the token t was taken.
+func (c *Cache) insert(e *header, t Token, closed *atomic.Bool) (result FillResult) {
 	c.beforeLock(e.key())
 	c.mu.Lock()
 	defer c.mu.Unlock()
