@@ -48,9 +48,9 @@ linters:
       # A constant of a group is explained as "Name: what it means", which reads better in a list than a sentence does.
       - linters: [revive]
         text: "comment on exported const .* should be of the form"
-      # The line length is limited only in the non-test files of the root package and of tracking.
+      # The line length is limited only in the non-test files of the root package, tracking and localcache.
       - linters: [lll]
-        path-except: '^(tracking/)?[^/]+\.go$'
+        path-except: '^(tracking/|localcache/)?[^/]+\.go$'
       - linters: [lll]
         path: '_test\.go$'
       # A URL cannot be wrapped.

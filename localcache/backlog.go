@@ -23,6 +23,7 @@ const (
 	handSpeed = 4
 )
 
+// accessed queues accesses of e for ristretto's frequency counters.
 func (b *backlog) accessed(e *header, times int) {
 	for range min(times, maxAccesses-len(b.accesses)) {
 		b.accesses = append(b.accesses, e.key().storeKey())

@@ -123,6 +123,7 @@ func New(o Options) (*Cache, error) {
 	return c, nil
 }
 
+// stripe returns the generation of k's group of keys. Each invalidation of a key in the group increments it.
 func (c *Cache) stripe(k Key) *atomic.Uint64 {
 	return &c.stripes[k.hi&uint64(len(c.stripes)-1)]
 }

@@ -53,4 +53,9 @@
 // entries. So an entry that has left the index is never served, however late ristretto applies a Set or a Del. An
 // adaptive LRU window holds the newest entries before they are offered to ristretto. Hits are counted in the entry, and
 // the maintenance goroutine reports them.
+//
+// An entry takes this path, and the sweep or an invalidation can remove it at any point:
+//
+//	View.Fill --> index and LRU window --> offered in a batch --> admitted by ristretto --> evicted
+//	fill.go       index.go, window.go      backlog.go             ristretto.go              remove.go
 package localcache

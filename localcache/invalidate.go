@@ -5,6 +5,9 @@ import (
 	"time"
 )
 
+// An invalidation increments the generation of its key's stripe, and removes the key's entry. Both happen in one
+// critical section under Cache.mu. fill.go shows the race that this prevents.
+
 // Cause is the origin of an invalidation.
 type Cause uint8
 
@@ -48,12 +51,12 @@ func (v *view) Discard(k Key) (evicted bool) {
 	return !v.closed.Load() && v.cache.invalidate(k, uncounted)
 }
 
-// invalidate removes the key's entry. It also increments the invalidation counter of the key's stripe (group of keys),
-// so that a fetch in progress cannot fill the old value.
+// invalidate removes the key's entry. It also increments the generation of the key's stripe (group of keys), so that a
+// fetch in progress cannot fill the old value.
 func (c *Cache) invalidate(k Key, cause Cause) (evicted bool) {
 	c.beforeLock(k)
-	// The key's invalidation counter and index bucket are seldom in the CPU cache when an invalidation arrives. Loading
-	// both before the lock overlaps the two CPU cache misses.
+	// The key's generation and index bucket are seldom in the CPU cache when an invalidation arrives. Loading both
+	// before the lock overlaps the two CPU cache misses.
 	stripe := c.stripe(k)
 	stripe.Load()
 	c.index.first(k).tags.Load()
@@ -104,6 +107,7 @@ const (
 	recentBytes  = recentGroups * 40
 )
 
+// recentInvalidations remembers the last evicting invalidation of each group of keys, for LastInvalidation.
 type recentInvalidations [recentGroups]struct {
 	mu   sync.Mutex
 	key  Key

@@ -14,13 +14,41 @@ const epochNone = 0
 // Entries are served during the epoch of their fill, to readers that accept the watermark. Methods are safe for
 // concurrent use, and take effect for every read that begins after they return.
 //
-// A new shard is suspended.
+// # States
+//
+// A new shard is suspended. The states to the right of live follow the loss of a tracking connection:
+//
+//	            Renew          Freeze            Hold           Doubt
+//	suspended --------> live ----------> frozen ------> held ---------> doubted
+//	                     ^                 |             |                 |
+//	                     +---- Resume -----+-------------+                 |
+//	                     |                 |             |                 |
+//	                     +---- Restart ----+-------------+-----------------+
+//
+// Hold and Doubt also apply to a live shard, and Doubt to a frozen one. Renew and Restart make a shard live from any
+// state, and Suspend suspends it from any state.
+//
+//	state      Get     Fill     entries
+//	suspended  misses  refused  deleted in the background
+//	live       serves  stores   served; Confirm advances the watermark
+//	frozen     serves  refused  served while readers accept the stopped watermark
+//	held       misses  refused  kept for Resume, GetKept and Reread
+//	doubted    misses  refused  kept only to tell which keys to fetch again
+//
+// The three ways to become live differ in what happens to the earlier entries. Resume continues their epoch, and serves
+// them again. Restart begins a new epoch, and keeps them until Forget. Renew begins a new epoch, and deletes them.
 type Shard struct {
 	cache *Cache
 	index uint32
 }
 
-// shardState is one row of the table of all shards.
+// shardState is one row of the table of all shards. The fields that differ from epochNone tell the state of a [Shard]:
+//
+//	suspended  none of epoch, fill, paused and kept
+//	live       epoch and fill; after Restart, also kept
+//	frozen     epoch; after Restart, also kept
+//	held       paused and kept
+//	doubted    kept
 type shardState struct {
 	owner *Shard  // nil for a free row; NewShard reuses the rows of closed shards
 	epoch uint64  // only entries of this epoch are served
