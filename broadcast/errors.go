@@ -3,12 +3,13 @@ package broadcast
 import (
 	"fmt"
 
+	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
 var (
 	// ErrClosed is returned when the bus, or the subscription, has been closed.
-	ErrClosed = errs.Sentinel("broadcast: closed")
+	ErrClosed = buserr.ErrClosed
 
 	// ErrOutboxFull means that too many messages are waiting for the broker. The message was not sent. Wait with
 	// [Bus.Flush], publish less, or raise Options.OutboxMessages and Options.OutboxBytes.
@@ -19,18 +20,17 @@ var (
 	ErrUndelivered = errs.Sentinel("broadcast: the broker did not accept the message")
 
 	// ErrTooLarge is returned for a message that does not fit in a frame. Send a reference to the data instead.
-	ErrTooLarge = errs.Sentinel("broadcast: message too large")
+	ErrTooLarge = buserr.ErrTooLarge
 
 	// ErrInvalidMessage is returned for a message that exceeds a limit of [Message]. The error's text names the limit.
 	ErrInvalidMessage = errs.Sentinel("broadcast: invalid message")
 
 	// ErrRejected marks a transport's error that a retry cannot fix, such as a missing permission.
-	ErrRejected = errs.Sentinel("broadcast: rejected by the broker")
+	ErrRejected = buserr.ErrRejected
 
 	// ErrNoFence is wrapped by the error of [Subscription.Fence] if the transport, or this deployment of its broker,
 	// has no fence.
-	ErrNoFence = errs.Sentinel("broadcast: the transport has no fence: " +
-		"use Redis Streams, sharded Pub/Sub, Pub/Sub on one primary, Kafka, JetStream or RabbitMQ fanout")
+	ErrNoFence = buserr.ErrNoFence
 )
 
 // A refusal is the reason why an incoming frame was discarded. [Refused] counts each reason.

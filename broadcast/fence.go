@@ -9,13 +9,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
-var (
-	errLinkDown       = errors.New("the connection to the broker is down")
-	errFenceInHandler = errors.New("a handler would wait for itself: call Fence on another goroutine, with another context")
-)
+var errFenceInHandler = errors.New("a handler would wait for itself: " +
+	"call Fence on another goroutine, with another context")
 
 // slowFence is how long a fence waits for the handler before it logs a warning.
 const slowFence = 10 * time.Second
@@ -110,7 +109,7 @@ func (r *receiver) joinRound(s *Subscription) (*fenceRound, error) {
 	case s.ctx.Err() != nil:
 		return nil, ErrClosed
 	case r.down:
-		return nil, errLinkDown
+		return nil, buserr.ErrLinkDown
 	}
 	if r.nextRound == nil {
 		r.nextRound = &fenceRound{done: make(chan struct{})}

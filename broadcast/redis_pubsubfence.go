@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
@@ -35,7 +36,7 @@ func (t *redisPubSub) Fence(ctx context.Context, topic string) (err error) {
 	}
 	link, _ := t.linkTo(server)
 	if link.conn == nil {
-		return errLinkDown
+		return buserr.ErrLinkDown
 	}
 	awaitHello := link.hello()
 	if _, err := link.conn.subscribeAgain(channel, t.sharded)(ctx); err != nil {

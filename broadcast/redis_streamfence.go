@@ -6,6 +6,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
@@ -84,7 +85,7 @@ func (l *streamListener) beginFence() (streamCursor, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.down {
-		return streamCursor{}, errLinkDown
+		return streamCursor{}, buserr.ErrLinkDown
 	}
 	l.fencing, l.meanwhile = true, nil
 	return l.cursorLocked(), nil

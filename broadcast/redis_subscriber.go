@@ -15,6 +15,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
@@ -190,7 +191,7 @@ func (c *subscriberConn) subscribeAgain(channel string, sharded bool) awaitReply
 	defer c.mu.Unlock()
 	state := c.channels[channel]
 	if state == nil || !state.confirmed {
-		answer(resp.Value{}, errLinkDown)
+		answer(resp.Value{}, buserr.ErrLinkDown)
 		return await
 	}
 	c.sendLocked(pendingReply{begin, channel, func(v resp.Value, err error) {

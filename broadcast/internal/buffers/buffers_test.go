@@ -1,12 +1,12 @@
-package broadcast
+package buffers
 
 import "testing"
 
 func TestSmallRecordGetsNoLargeBuffer(t *testing.T) {
-	var pool bufferPool
+	var pool Pool
 	for range 20 { // a sync.Pool may drop any buffer
-		pool.put(new([]byte), make([]byte, packBytes))
-		if got := cap(*pool.getSized(100)); got < 100 || got > smallBuffer {
+		pool.Put(new([]byte), make([]byte, maxPooledBuffer/2))
+		if got := cap(*pool.GetSized(100)); got < 100 || got > smallBuffer {
 			t.Fatalf("a record of 100 bytes gets a buffer of %d", got)
 		}
 	}
