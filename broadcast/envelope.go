@@ -137,6 +137,11 @@ const (
 	beatShift = 4 // the upper four bits of the flags hold the heartbeat's serial number: see nextBeat
 )
 
+// isHeartbeat reports whether data has the kind of a heartbeat. It checks nothing else.
+func isHeartbeat(data []byte) bool {
+	return len(data) > frameStart && data[frameStart-1] == kindHeartbeat
+}
+
 // parseFrame decodes a frame except for its records, which [frame.next] returns. It has separate errors for data of
 // another program, a truncated frame, a newer version and a corrupted frame.
 func parseFrame(data []byte) (frame, error) {

@@ -114,6 +114,9 @@ func parsePinned(t *testing.T, pinned string) frame {
 	testutil.Check(t, err)
 	f, err := parseFrame(data)
 	testutil.Check(t, err)
+	if got := (redisReceiver{}).IsHeartbeat(data); got != (f.kind == kindHeartbeat) {
+		t.Errorf("IsHeartbeat is %v for a frame of kind %d", got, f.kind)
+	}
 	if string(f.origin) != "node" || f.epoch != pinnedEpoch || string(f.topic) != "topic" {
 		t.Errorf("got the origin %q, the epoch %#x and the topic %q", f.origin, f.epoch, f.topic)
 	}

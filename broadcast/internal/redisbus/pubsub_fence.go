@@ -1,4 +1,4 @@
-package broadcast
+package redisbus
 
 import (
 	"context"
@@ -13,11 +13,11 @@ import (
 )
 
 var (
-	errClusterPubSub = fmt.Errorf("a cluster passes PUBLISH on after its reply, so use NewRedisSharded or NewRedisStreams: %w", ErrNoFence)
-	errDragonfly     = fmt.Errorf("a Dragonfly server delivers PUBLISH after its reply, so use NewRedisStreams: %w", ErrNoFence)
+	errClusterPubSub = fmt.Errorf("a cluster passes PUBLISH on after its reply, so use NewRedisSharded or NewRedisStreams: %w", buserr.ErrNoFence)
+	errDragonfly     = fmt.Errorf("a Dragonfly server delivers PUBLISH after its reply, so use NewRedisStreams: %w", buserr.ErrNoFence)
 )
 
-// Fence implements [Fencer] with one round trip on the subscribed connection. Redis adds a message to the subscribers'
+// Fence implements [Transport] with one round trip on the subscribed connection. Redis adds a message to the subscribers'
 // output buffers before it answers PUBLISH, even with I/O threads. So every acknowledged message arrives before the
 // reply.
 //

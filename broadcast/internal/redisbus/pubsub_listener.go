@@ -1,10 +1,11 @@
-package broadcast
+package redisbus
 
 import (
 	"context"
 	"errors"
 	"sync/atomic"
 
+	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 	"github.com/go-nearcache/nearcache/internal/background"
 )
@@ -37,14 +38,14 @@ func (t *redisPubSub) Listen(ctx context.Context, topic string, receiver Receive
 	l.ctx, l.stop = context.WithCancel(t.ctx)
 	if !t.running.Go(l.run) {
 		l.stop()
-		return nil, ErrClosed
+		return nil, buserr.ErrClosed
 	}
 	select {
 	case err = <-l.outcome:
 	case <-ctx.Done():
 		err = plumbing.Overdue(ctx, *l.trouble.Load())
 	case <-t.ctx.Done():
-		err = ErrClosed
+		err = buserr.ErrClosed
 	}
 	if err != nil {
 		_ = l.Close(ctx)
@@ -90,7 +91,7 @@ func (l *pubSubListener) serve(server *redisServer, c *subscriberConn, moved <-c
 	for {
 		select {
 		case err := <-ended:
-			if !errors.Is(redisError(err), ErrRejected) {
+			if !errors.Is(redisError(err), buserr.ErrRejected) {
 				t.router.doubt.Give()
 			}
 			return err
@@ -102,7 +103,7 @@ func (l *pubSubListener) serve(server *redisServer, c *subscriberConn, moved <-c
 		case <-c.ctx.Done():
 			return background.Cause(c.ctx)
 		case <-l.ctx.Done():
-			return ErrClosed
+			return buserr.ErrClosed
 		}
 	}
 }
@@ -117,7 +118,7 @@ func (l *pubSubListener) confirm() {
 	}
 	if l.down {
 		l.down = false
-		l.receiver.Gap(Gap{Reason: Reconnect})
+		l.receiver.Gap(Reconnected)
 	}
 }
 
@@ -130,13 +131,13 @@ func (l *pubSubListener) cutOff(cause error) {
 	case l.ctx.Err() != nil:
 	case l.started && !l.down:
 		l.down = true
-		l.receiver.Gap(Gap{Reason: Reconnect, Open: true})
-	case !l.started && errors.Is(cause, ErrRejected):
+		l.receiver.Gap(Disconnected)
+	case !l.started && errors.Is(cause, buserr.ErrRejected):
 		l.settle(cause)
 	}
 }
 
-// DownCause implements explainer.
+// DownCause implements [Listener].
 func (l *pubSubListener) DownCause() error { return *l.trouble.Load() }
 
 func (l *pubSubListener) settle(outcome error) {

@@ -1,4 +1,4 @@
-package broadcast
+package redisbus
 
 import (
 	"context"

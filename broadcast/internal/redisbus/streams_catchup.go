@@ -1,4 +1,4 @@
-package broadcast
+package redisbus
 
 import (
 	"errors"
@@ -47,7 +47,7 @@ func (t *redisStreams) catchUp(listeners []*streamListener) error {
 			return err
 		}
 		// Each XINFO STREAM returns two whole frames, even for an idle topic. So the groups grow only while they are fast.
-		if len(group) == t.catchUpTopics && time.Since(began) < sendTimeout/4 {
+		if len(group) == t.catchUpTopics && time.Since(began) < commandTimeout/4 {
 			t.catchUpTopics = min(2*len(group), streamBatch)
 		}
 		lagging, current = lagging[len(group):], nil

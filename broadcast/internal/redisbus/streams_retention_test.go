@@ -1,4 +1,4 @@
-package broadcast
+package redisbus
 
 import (
 	"context"
@@ -72,10 +72,10 @@ func TestRetention(t *testing.T) {
 		expect("trimmed", "", false)
 		time.Sleep(time.Hour + time.Second)
 		expect("all too old", "2009-1", true)
-		r.read(id(4_000_000), []byte{'n', 'c', envelopeVersion, kindHeartbeat, 0})
+		r.read(id(4_000_000), len(heartbeatFrame), true)
 		expect("trimmed by another node's heartbeat", "", false)
 		r.added(id(4_100_000), megabyte)
-		r.read(id(4_100_200+int(time.Hour/time.Millisecond)), []byte{'n', 'c', envelopeVersion, kindHeartbeat, 0})
+		r.read(id(4_100_200+int(time.Hour/time.Millisecond)), len(heartbeatFrame), true)
 		expect("too old only since the heartbeat was sent", "4100000-1", true)
 		r.added(id(5), megabyte)
 		expect("replaced by a stream that begins earlier", "", false)
@@ -87,7 +87,7 @@ func shortLived(t *testing.T, server *redistest.Server, bytes int64, age time.Du
 	t.Helper()
 	option := server.ClientOption()
 	option.ConnWriteTimeout, option.Dialer.Timeout = time.Minute, time.Minute // a busy machine must not look like a dead connection
-	transport, err := NewRedisStreams(RedisStreamsOptions{RedisOptions: RedisOptions{Client: option}})
+	transport, err := NewStreams(StreamsOptions{Options: Options{Client: option}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -181,11 +181,10 @@ func TestIdleStreamsEnd(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	heartbeat := seal(append(frameLead(kindHeartbeat, "publisher", 1, "topic"), 0, 0, 0))
 	look := time.NewTicker(50 * time.Millisecond)
 	defer look.Stop()
 	for start := time.Now(); ; <-look.C {
-		if err := subscriber.Send(t.Context(), Frame{Topic: "topic", Data: heartbeat, Control: true}); err != nil {
+		if err := subscriber.Send(t.Context(), Frame{Topic: "topic", Data: []byte(heartbeatFrame), Control: true}); err != nil {
 			t.Fatal(err)
 		}
 		reply := server.Do(t, "XRANGE", subscriber.dataKey("topic"), "-", "+")

@@ -1,4 +1,4 @@
-package broadcast
+package redisbus
 
 import (
 	"cmp"
@@ -15,30 +15,13 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/tracking"
 )
-
-// RedisStreamsOptions configure [NewRedisStreams].
-type RedisStreamsOptions struct {
-	RedisOptions
-
-	// MaxLength is the approximate number of frames that a topic's stream keeps. A node can fall that far behind
-	// without a loss. A frame holds one message, or hundreds under load. Default 10000; at least 1000.
-	MaxLength int64
-
-	// MaxBytes is the approximate size of the frames that a topic's stream keeps. Redis needs up to a quarter more
-	// memory for them. Default 32 MiB; at least 4 MiB.
-	MaxBytes int64
-
-	// MaxAge is roughly how long a topic's stream keeps a frame, by the server's clock. A node that was disconnected
-	// for longer gets a [Trimmed] gap. Default 24 h; at least a minute. The streams of an unused topic are deleted
-	// after twice MaxAge, but not within a day.
-	MaxAge time.Duration
-}
 
 const (
 	defaultStreamBytes = 32 << 20
@@ -62,7 +45,7 @@ type redisStreams struct {
 	*redis
 	client  commander
 	slot    int // the cluster slot of all streams
-	options RedisStreamsOptions
+	options StreamsOptions
 	silence time.Duration // streamSilence, except in tests
 	lasting atomic.Bool   // the ACL denies PEXPIRE, so the streams never expire
 	noXLEN  atomic.Bool   // the ACL denies XLEN
@@ -82,32 +65,8 @@ type redisStreams struct {
 	catchUpTopics  int          // how many lagging topics may share a transaction; 1 after a failed read
 }
 
-// NewRedisStreams returns a transport on Redis Streams. It delivers at least once and in order, from the moment of
-// Subscribe. After a disconnect, a node continues from its last position. It gets [Resumed] when it has caught up, or
-// [Trimmed] if the stream has dropped unread frames. A restarted node gets only new messages.
-//
-// One XREAD reads all streams of a prefix, so they live in one slot of a cluster: "{nearcache:bus:}stream:topic".
-//
-// [Subscription.Fence] takes one round trip. Unlike the fence of Pub/Sub, it holds behind a proxy that shares
-// subscriptions, and it is the fence to use on Dragonfly.
-//
-// Redis does not report the following losses, so only the publisher's next message or heartbeat reveals them. See
-// "Undetectable losses" in the package documentation.
-//
-//   - XDEL removes an unread entry on Redis 6.2, or on any version before a connected subscriber reads the entry. Or a
-//     stream is deleted before its first entry is read. Kafka avoids these losses.
-//   - Just after a failover, a publisher can reach the old primary before it learns of the new primary. Or Redis
-//     acknowledges a message and loses it in a crash, before the subscriber has read it. Kafka and RabbitMQ streams
-//     with replicas avoid these losses.
-//
-// The ACL user needs +xadd, +xread, +xinfo|stream, +multi, +exec, +client|unblock, +asking, +ping, +role and
-// ~{nearcache:bus:}* (the prefix). The transport also works where CLIENT UNBLOCK and ROLE are missing, as on some
-// managed services. [RedisOptions.Client] lists the further permissions for a cluster and for Sentinel. Two more
-// permissions are recommended:
-//
-//   - +pexpire. Without it, the streams of an unused topic are never deleted.
-//   - +xlen. Without it, each fence receives the stream's first and last frame again, however large they are.
-func NewRedisStreams(options RedisStreamsOptions) (Transport, error) {
+// NewStreams returns the transport of broadcast.NewRedisStreams.
+func NewStreams(options StreamsOptions) (Transport, error) {
 	if err := cmp.Or(
 		plumbing.Default("broadcast: RedisStreamsOptions.MaxLength", &options.MaxLength, 10000, minStreamLength),
 		plumbing.Default("broadcast: RedisStreamsOptions.MaxBytes", &options.MaxBytes, defaultStreamBytes, minStreamBytes),
@@ -115,7 +74,7 @@ func NewRedisStreams(options RedisStreamsOptions) (Transport, error) {
 	); err != nil {
 		return nil, err
 	}
-	return startRedis(options.RedisOptions, Capabilities{Replay: true, Signals: true}, func(r *redis) (Transport, error) {
+	return startRedis(options.Options, Capabilities{Replay: true, Signals: true}, func(r *redis) (Transport, error) {
 		if !strings.Contains(r.prefix, "{") {
 			r.prefix = "{" + r.prefix + "}"
 		}
@@ -219,7 +178,7 @@ func (t *redisStreams) renew(ctx context.Context, topic string, kept *retention)
 		// Ignore a temporary failure, because the next renewal comes long before the TTL ends. If the ACL denies
 		// PEXPIRE, the streams never expire.
 		err := redisError(t.client.Do(ctx, t.client.B().Pexpire().Key(key).Milliseconds(life.Milliseconds()).Build()).Error())
-		if errors.Is(err, ErrRejected) {
+		if errors.Is(err, buserr.ErrRejected) {
 			t.lasting.Store(true)
 			return
 		}
@@ -235,17 +194,17 @@ func (t *redisStreams) Listen(ctx context.Context, topic string, receiver Receiv
 	}
 	err = plumbing.Retry(ctx, func() error {
 		if t.ctx.Err() != nil {
-			return ErrClosed
+			return buserr.ErrClosed
 		}
 		return t.locate(ctx, l)
-	}, ErrRejected, ErrClosed)
+	}, buserr.ErrRejected, buserr.ErrClosed)
 	if err != nil {
 		return nil, err
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.ctx.Err() != nil {
-		return nil, ErrClosed
+		return nil, buserr.ErrClosed
 	}
 	t.listeners[l] = struct{}{}
 	t.start.Do(func() { t.running.Go(t.run) })
@@ -265,7 +224,7 @@ func (t *redisStreams) locate(ctx context.Context, l *streamListener) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	err = t.client.Do(ctx, t.client.B().Xread().Count(1).Streams().Key(l.data, l.control).Id("$", "$").Build()).Error()
 	if err != nil && !rueidis.IsRedisNil(err) {
@@ -277,7 +236,7 @@ func (t *redisStreams) locate(ctx context.Context, l *streamListener) error {
 }
 
 func (t *redisStreams) info(ctx context.Context, key string) (streamInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	answer := t.client.Do(ctx, t.client.B().XinfoStream().Key(key).Build())
 	if err := answer.NonRedisError(); err != nil {
@@ -358,7 +317,7 @@ func (t *redisStreams) read(ctx context.Context, listeners []*streamListener) er
 	t.catchUpEntries = 0
 	err := t.readTail(ctx, listeners)
 	// The error of XREAD does not name the refused key, so read the streams one by one to find it.
-	if errors.Is(err, ErrRejected) && t.readEach(listeners) == nil && slices.ContainsFunc(listeners, refused) {
+	if errors.Is(err, buserr.ErrRejected) && t.readEach(listeners) == nil && slices.ContainsFunc(listeners, refused) {
 		return nil
 	}
 	return err
@@ -368,7 +327,7 @@ func (t *redisStreams) read(ctx context.Context, listeners []*streamListener) er
 func (t *redisStreams) readEach(listeners []*streamListener) error {
 	for _, l := range listeners {
 		l.refused = time.Time{}
-		if err := t.readVerified(t.ctx, l); errors.Is(err, ErrRejected) {
+		if err := t.readVerified(t.ctx, l); errors.Is(err, buserr.ErrRejected) {
 			l.refused = time.Now()
 			l.lost(err)
 		} else if err != nil {
@@ -487,7 +446,7 @@ func (t *redisStreams) readWith(
 func (t *redisStreams) transact(
 	ctx context.Context, describe []rueidis.Completed, count int, keys, positions []string,
 ) ([]rueidis.RedisMessage, map[string][]rueidis.XRangeSlice, error) {
-	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	began, b, batch := time.Now(), t.client.B, t.batch.Load()
 	read := b().Xread().Count(int64(count)).Streams().Key(keys...).Id(positions...).Build()
@@ -512,7 +471,7 @@ func (t *redisStreams) transact(
 	if err != nil && !rueidis.IsRedisNil(err) {
 		return nil, nil, redisError(err)
 	}
-	if time.Since(began) < sendTimeout/4 { // the read was fast, so a doubled COUNT should not time out
+	if time.Since(began) < commandTimeout/4 { // the read was fast, so a doubled COUNT should not time out
 		t.batch.Store(min(2*batch, streamBatch))
 	}
 	return results[:len(describe)], entries, nil

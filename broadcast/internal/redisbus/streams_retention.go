@@ -1,4 +1,4 @@
-package broadcast
+package redisbus
 
 import (
 	"strconv"
@@ -74,11 +74,11 @@ func (r *retention) added(id string, size int) {
 // read records an entry that this node has read. A heartbeat in the data stream means that its sender has trimmed the
 // stream: see [redisStreams.Send]. So read forgets the parts that were due for trimming trimLag ago. Parts that became
 // due later may still be in the stream.
-func (r *retention) read(id string, frame []byte) {
+func (r *retention) read(id string, size int, isHeartbeat bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.noteLocked(id, len(frame))
-	if len(frame) > frameStart && frame[frameStart-1] == kindHeartbeat {
+	r.noteLocked(id, size)
+	if isHeartbeat {
 		r.dropLocked(r.dueLocked(trimLag))
 	}
 }

@@ -1,4 +1,4 @@
-package broadcast
+package redisbus
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
@@ -262,7 +263,7 @@ func (r *router) serverLocked(node tracking.Node) (*redisServer, error) {
 	s.ctx, s.retire = background.WithCancelCause(r.ctx)
 	if !r.running.Go(func() { <-s.ctx.Done(); pinned.CloseWithin(s.ctx) }) {
 		pinned.Close()
-		return nil, ErrClosed
+		return nil, buserr.ErrClosed
 	}
 	r.servers[node] = s
 	return s, nil

@@ -1,4 +1,4 @@
-package broadcast
+package redisbus
 
 import (
 	"context"
@@ -45,42 +45,13 @@ func (l link) hello() awaitReply {
 	return l.witness.send("HELLO", "2")
 }
 
-// NewRedisPubSub returns a transport on Redis Pub/Sub, which is the usual choice. It delivers at most once and in
-// order. It has no replay, so a node that was disconnected gets a gap. A frame takes one round trip to publish, and
-// about as long again to arrive. The constructor connects at once: see [RedisOptions.StartWithoutRedis].
-//
-// Redis shares its channels among all databases, so the bus drops messages from nodes with another Client.SelectDB. Set
-// [RedisOptions.JoinDatabases] to accept them.
-//
-// [Subscription.Fence] takes one round trip. It fails with [ErrNoFence] on a cluster, where [NewRedisSharded] has a
-// fence, and on Dragonfly. Behind a proxy that shares subscriptions and confirms a repeated SUBSCRIBE itself, a fence
-// proves nothing. Use [NewRedisStreams] on Dragonfly and behind such a proxy.
-//
-// Redis does not report the following losses, so only the publisher's next message or heartbeat reveals them. See
-// "Undetectable losses" in the package documentation.
-//
-//   - The servers of a cluster forward PUBLISH to each other, and lose messages while a link between them is down. The
-//     subscriber notices the outage if it misses a heartbeat of a known node, but an outage under 16 s can fall between
-//     heartbeats. Sharded Pub/Sub and Streams avoid this loss.
-//   - Just after a failover, a publisher can reach the old primary before it learns of the new primary. Kafka and
-//     RabbitMQ streams with replicas avoid this loss.
-//
-// The ACL user needs +publish, +subscribe, +unsubscribe, +ping, +role and &nearcache:bus:* (the prefix).
-// [RedisOptions.Client] lists the further permissions for a cluster and for Sentinel.
-func NewRedisPubSub(options RedisOptions) (Transport, error) {
+// NewPubSub returns the transport of broadcast.NewRedisPubSub.
+func NewPubSub(options Options) (Transport, error) {
 	return startRedis(options, Capabilities{}, func(r *redis) (Transport, error) { return newPubSub(r, false), nil })
 }
 
-// NewRedisSharded returns a transport on sharded Pub/Sub (Redis 7, Valkey). It works like [NewRedisPubSub], but each
-// topic lives on one shard of a cluster. So the load spreads over the shards, and no message is lost between them. When
-// a topic's slot moves, its subscribers get a short gap, as after a disconnect.
-//
-// [Subscription.Fence] also works on a cluster. What NewRedisPubSub says about databases, Dragonfly, proxies and the
-// loss just after a failover applies here too.
-//
-// The ACL user needs +spublish, +ssubscribe, +sunsubscribe, +ping, +role and &nearcache:bus:* (the prefix).
-// [RedisOptions.Client] lists the further permissions for a cluster and for Sentinel.
-func NewRedisSharded(options RedisOptions) (Transport, error) {
+// NewSharded returns the transport of broadcast.NewRedisSharded.
+func NewSharded(options Options) (Transport, error) {
 	return startRedis(options, Capabilities{Signals: true}, func(r *redis) (Transport, error) { return newPubSub(r, true), nil })
 }
 

@@ -1,4 +1,4 @@
-package broadcast
+package redisbus
 
 import (
 	"context"
@@ -133,7 +133,7 @@ func TestStreamFenceAsksForTheRole(t *testing.T) {
 	var transports []*redisStreams
 	for _, option := range []rueidis.ClientOption{server.ClientOption(), watched} {
 		option.Dialer.Timeout, option.ConnWriteTimeout = time.Minute, time.Minute
-		transport, err := NewRedisStreams(RedisStreamsOptions{RedisOptions: RedisOptions{Client: option}})
+		transport, err := NewStreams(StreamsOptions{Options: Options{Client: option}})
 		testutil.Check(t, err)
 		t.Cleanup(func() { testutil.Check(t, transport.Close(context.Background())) })
 		streams := transport.(*redisStreams)

@@ -1,4 +1,4 @@
-package broadcast
+package redisbus
 
 import (
 	"context"
@@ -139,7 +139,7 @@ func (l *streamListener) catchUp(info streamInfo, data, control []rueidis.XRange
 	}
 	if l.down {
 		l.down = false
-		l.gap(Gap{Reason: Resumed})
+		l.gap(Resumed)
 	}
 }
 
@@ -160,7 +160,7 @@ func (l *streamListener) isSilent(entries int) bool {
 
 func (l *streamListener) trimmed() {
 	l.down = false
-	l.gap(Gap{Reason: Trimmed})
+	l.gap(Trimmed)
 }
 
 // deliver passes entries to the receiver and advances the listener's position. The caller holds mu.
@@ -171,18 +171,19 @@ func (l *streamListener) deliver(data, control []rueidis.XRangeSlice) {
 		if l.fencing {
 			l.meanwhile = append(l.meanwhile, entry.ID)
 		}
-		l.frame(entry)
-		l.retention.read(entry.ID, entryFrame(entry))
+		frame := entryFrame(entry)
+		l.frame(frame)
+		l.retention.read(entry.ID, len(frame), l.receiver.IsHeartbeat(frame))
 	}
 	for _, entry := range control {
 		l.controlAfter = entry.ID
-		l.frame(entry)
+		l.frame(entryFrame(entry))
 	}
 }
 
-func (l *streamListener) frame(entry rueidis.XRangeSlice) {
+func (l *streamListener) frame(data []byte) {
 	if !l.closed {
-		l.receiver.Frame(entryFrame(entry))
+		l.receiver.Frame(data)
 	}
 }
 
@@ -196,7 +197,7 @@ func entryFrame(entry rueidis.XRangeSlice) []byte {
 	return frameBytes(entry.FieldValues[at].Value)
 }
 
-// DownCause implements explainer.
+// DownCause implements [Listener].
 func (l *streamListener) DownCause() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -211,7 +212,7 @@ func (l *streamListener) lost(cause error) {
 	l.verify = true
 	if !l.down {
 		l.down = true
-		l.gap(Gap{Reason: Reconnect, Open: true})
+		l.gap(Disconnected)
 	}
 }
 

@@ -1,4 +1,4 @@
-package broadcast
+package redisbus
 
 import (
 	"context"
@@ -18,13 +18,13 @@ import (
 type log struct{ calls []string }
 
 func (l *log) Frame(data []byte) { l.calls = append(l.calls, string(data)) }
-func (l *log) Gap(gap Gap) {
-	if gap.Open {
-		l.calls = append(l.calls, "open")
-		return
-	}
-	l.calls = append(l.calls, gap.Reason.String())
-}
+func (l *log) Gap(gap Gap)       { l.calls = append(l.calls, gapNames[gap]) }
+
+func (*log) IsHeartbeat(data []byte) bool { return string(data) == heartbeatFrame }
+
+const heartbeatFrame = "heartbeat"
+
+var gapNames = [...]string{Disconnected: "open", Reconnected: "reconnect", Resumed: "resumed", Trimmed: "trimmed"}
 
 func entries(ids ...int) []rueidis.XRangeSlice {
 	var all []rueidis.XRangeSlice

@@ -1,4 +1,4 @@
-package broadcast
+package redisbus
 
 import (
 	"context"
@@ -12,14 +12,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 )
 
-// Fence implements [Fencer]. It reads the topic's stream to its end, together with the counters that reveal a loss. A
+// Fence implements [Transport]. It reads the topic's stream to its end, together with the counters that reveal a loss. A
 // proxy cannot answer that read itself, because the read names a key. Fence runs concurrently with the blocked XREAD,
 // because interrupting XREAD costs a connection on servers without CLIENT UNBLOCK.
 func (t *redisStreams) Fence(ctx context.Context, topic string) (err error) {
 	defer t.redact(&err)
 	l := t.listenerOf(topic)
 	if l == nil {
-		return ErrClosed
+		return buserr.ErrClosed
 	}
 	// A fence must not trust a replica, so check the server's role. For a single address slotClient adds that check,
 	// and a cluster's replica redirects reads.
@@ -69,7 +69,7 @@ func (t *redisStreams) readUntilDone(
 		read, err = t.readSince(ctx, key, from, last)
 		done <- err
 	}) {
-		return countedRead{}, ErrClosed
+		return countedRead{}, buserr.ErrClosed
 	}
 	select {
 	case err := <-done:

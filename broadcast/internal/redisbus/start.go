@@ -1,4 +1,4 @@
-package broadcast
+package redisbus
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 	"github.com/go-nearcache/nearcache/internal/background"
 )
@@ -19,8 +20,7 @@ const (
 
 // startRedis connects to Redis, and builds the transport with the function over. If Redis is slow, or is down with
 // StartWithoutRedis set, it returns a placeholder that keeps connecting in the background.
-func startRedis(options RedisOptions, capabilities Capabilities, over func(*redis) (Transport, error)) (Transport, error) {
-	capabilities.System, capabilities.Ordered, capabilities.Echo = "redis", true, true
+func startRedis(options Options, capabilities Capabilities, over func(*redis) (Transport, error)) (Transport, error) {
 	if len(options.Client.InitAddress) > 0 && options.Client.Sentinel.MasterSet == "" {
 		capabilities.Address = options.Client.InitAddress[0]
 	}
@@ -28,7 +28,7 @@ func startRedis(options RedisOptions, capabilities Capabilities, over func(*redi
 	case capabilities.Replay && options.JoinDatabases:
 		return nil, errors.New("broadcast: RedisOptions.JoinDatabases is for Pub/Sub: for Streams, give all nodes the same Client.SelectDB")
 	case !capabilities.Replay && !options.JoinDatabases:
-		capabilities.database = uint64(options.Client.SelectDB) + 1
+		capabilities.Database = uint64(options.Client.SelectDB) + 1
 	}
 	if len(options.Client.InitAddress) == 0 {
 		return nil, errors.New("broadcast: RedisOptions.Client.InitAddress is empty: it needs at least one address of a server")
@@ -104,7 +104,7 @@ func (t *absentRedis) run(required bool, connect func() (Transport, error)) {
 		t.mu.Lock()
 		t.trouble = err
 		t.mu.Unlock()
-		if required || errors.Is(err, ErrRejected) {
+		if required || errors.Is(err, buserr.ErrRejected) {
 			select {
 			case t.refused <- err:
 			default:
@@ -137,27 +137,27 @@ func (t *absentRedis) Send(ctx context.Context, frame Frame) error {
 	case <-t.connected:
 		return t.transport.Send(ctx, frame)
 	case <-t.ctx.Done():
-		return ErrClosed
+		return buserr.ErrClosed
 	default:
 		return t.why()
 	}
 }
 
-// FrameLimit implements [Limiter].
+// FrameLimit implements [Transport].
 func (t *absentRedis) FrameLimit(topic string) int {
 	select {
 	case <-t.connected:
-		return t.transport.(Limiter).FrameLimit(topic)
+		return t.transport.FrameLimit(topic)
 	default:
 		return 0
 	}
 }
 
-// Fence implements [Fencer].
+// Fence implements [Transport].
 func (t *absentRedis) Fence(ctx context.Context, topic string) error {
 	select {
 	case <-t.connected:
-		return t.transport.(Fencer).Fence(ctx, topic)
+		return t.transport.Fence(ctx, topic)
 	default:
 		return t.why()
 	}
@@ -169,7 +169,7 @@ func (t *absentRedis) Listen(ctx context.Context, topic string, receiver Receive
 	case <-t.connected:
 		return t.transport.Listen(ctx, topic, receiver)
 	case <-t.ctx.Done():
-		return nil, ErrClosed
+		return nil, buserr.ErrClosed
 	case err := <-t.refused:
 		return nil, err
 	case <-ctx.Done():

@@ -1,10 +1,12 @@
-package broadcast
+package redisbus
 
 import (
 	"context"
 	"errors"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 )
 
 // A fence needs the counters of XINFO STREAM to detect a loss, but that reply also contains the stream's first and last
@@ -32,7 +34,7 @@ func (t *redisStreams) readSince(
 		return t.readCounted(ctx, keys, positions)
 	}
 	read, err := t.readWith(ctx, t.client.B().Xlen().Key(key).Build(), lengthOf, keys, positions)
-	if errors.Is(err, ErrRejected) {
+	if errors.Is(err, buserr.ErrRejected) {
 		read, err = t.readCounted(ctx, keys, positions)
 		t.noXLEN.Store(err == nil)
 		return read, err

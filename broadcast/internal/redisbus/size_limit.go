@@ -1,9 +1,10 @@
-package broadcast
+package redisbus
 
 import (
 	"fmt"
 	"time"
 
+	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
@@ -16,7 +17,7 @@ type sizeLimit struct{ learned plumbing.SizeLimit }
 // limitHolds is how long a learned size limit applies. It expires because an operator may raise the server's limit.
 const limitHolds = time.Minute
 
-// FrameLimit implements [Limiter].
+// FrameLimit implements [Transport].
 func (l *sizeLimit) FrameLimit(string) int { return l.learned.Bytes() }
 
 // published translates the error of publishing a frame for the bus. If the frame was too large, it also lowers the size
@@ -24,7 +25,7 @@ func (l *sizeLimit) FrameLimit(string) int { return l.learned.Bytes() }
 func (l *sizeLimit) published(frame Frame, err error) error {
 	if reply.Is(err, reply.TooLarge) {
 		l.learned.Learn(len(frame.Data)-1, limitHolds)
-		return fmt.Errorf("%w: %d bytes, which is more than the server's proto-max-bulk-len: %w", ErrTooLarge, len(frame.Data), err)
+		return fmt.Errorf("%w: %d bytes, which is more than the server's proto-max-bulk-len: %w", buserr.ErrTooLarge, len(frame.Data), err)
 	}
 	return redisError(err)
 }
