@@ -2,19 +2,15 @@ package redisbus
 
 import (
 	"context"
-	"errors"
 	"sync"
 
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/buffers"
-	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/tracking"
 )
-
-var errDemoted = errors.New("broadcast: the server has become a replica, which forwards no messages to the primary")
 
 // redisPubSub is the transport on Redis Pub/Sub, with one channel for each topic. The subscriptions on one server share
 // a connection.
@@ -25,24 +21,6 @@ type redisPubSub struct {
 	linksMu sync.Mutex
 	links   map[*redisServer]link
 	changed chan struct{} // closed and replaced whenever links changes
-}
-
-// A link holds the subscriber connection to one server, or the error that explains why there is none. All fields are
-// nil during the first dial.
-type link struct {
-	conn *subscriberConn
-	// witness is the connection that checks the server's role with HELLO. In RESP3 it is conn. In RESP2 it is a second
-	// connection, because a subscribed connection refuses HELLO.
-	witness *subscriberConn
-	trouble error
-}
-
-// hello sends HELLO to learn whether the server is a primary. Unlike ROLE, HELLO needs no ACL permission.
-func (l link) hello() awaitReply {
-	if l.conn.resp3 {
-		return l.witness.send("HELLO", "3")
-	}
-	return l.witness.send("HELLO", "2")
 }
 
 // NewPubSub returns the transport of broadcast.NewRedisPubSub.
@@ -93,71 +71,4 @@ func (t *redisPubSub) Send(ctx context.Context, frame Frame) (err error) {
 	}
 	t.router.observe(server, err)
 	return t.published(frame, err)
-}
-
-// linkTo returns the subscriber connection to a server, and a channel that is closed when that connection may have
-// changed. The first call for a server starts connecting in the background.
-func (t *redisPubSub) linkTo(server *redisServer) (link, <-chan struct{}) {
-	t.linksMu.Lock()
-	defer t.linksMu.Unlock()
-	if _, started := t.links[server]; !started && t.running.Go(func() { t.keepLink(server) }) {
-		t.links[server] = link{}
-	}
-	return t.links[server], t.changed
-}
-
-func (t *redisPubSub) changeLinks(change func()) {
-	t.linksMu.Lock()
-	defer t.linksMu.Unlock()
-	change()
-	close(t.changed)
-	t.changed = make(chan struct{})
-}
-
-// keepLink keeps a subscriber connection to a server open, and reconnects until the router stops using that server.
-func (t *redisPubSub) keepLink(server *redisServer) {
-	defer t.changeLinks(func() { delete(t.links, server) })
-	for pause := new(background.Backoff); ; {
-		c, err := openSubscriber(server, t.router.option)
-		if err == nil {
-			err = t.watch(server, c, pause.Reset)
-			c.close(err)
-		}
-		t.router.observe(server, err)
-		t.changeLinks(func() { t.links[server] = link{trouble: err} })
-		if !pause.Wait(server.ctx) {
-			return
-		}
-	}
-}
-
-// watch makes a connection available to the listeners, and checks it periodically with HELLO. It returns when the
-// connection ends or the server has become a replica. After each successful check it calls the function up, which
-// resets the reconnect backoff.
-func (t *redisPubSub) watch(server *redisServer, c *subscriberConn, up func()) (err error) {
-	witness := c
-	if !c.resp3 {
-		if witness, err = openSubscriber(server, t.router.option); err != nil {
-			return err
-		}
-		defer witness.close(nil)
-	}
-	l := link{conn: c, witness: witness}
-	t.changeLinks(func() { t.links[server] = l })
-	for background.Pause(c.ctx, heartbeatInterval(t.router.option)) == nil {
-		// Ignore errors here: any reply, even an error reply, shows that the connection is alive.
-		hello, _ := l.hello()(c.ctx)
-		if witness != c {
-			_, _ = c.do(c.ctx, "PING")
-		}
-		if witness.ctx.Err() != nil {
-			return background.Cause(witness.ctx)
-		}
-		if isReplica(hello) {
-			server.Lost(true)
-			return errDemoted
-		}
-		up()
-	}
-	return background.Cause(c.ctx)
 }
