@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	defaultRedisPrefix  = "nearcache:bus:"
+	defaultPrefix       = "nearcache:bus:"
 	defaultKeepAlive    = time.Second
 	defaultConnTimeout  = 3 * time.Second
 	subscriberBuffer    = 64 << 10 // bytes of each read and write buffer; rueidis's 512 KiB suit bulk traffic
@@ -29,8 +29,9 @@ const (
 // commandTimeout limits a command that does not block, if the transport sends it on its own behalf.
 const commandTimeout = 5 * time.Second
 
-// redis is the common part of the Redis transports: server discovery, the name prefix, and the background goroutines.
-type redis struct {
+// baseTransport is the common part of the Redis transports: server discovery, the name prefix, and the background
+// goroutines.
+type baseTransport struct {
 	sizeLimit
 	capabilities Capabilities
 	prefix       string
@@ -41,8 +42,8 @@ type redis struct {
 	running plumbing.Group
 }
 
-// newRedis connects to Redis. ctx limits only the connection attempt, not the life of the result.
-func newRedis(ctx context.Context, options Options) (*redis, error) {
+// newBaseTransport connects to Redis. ctx limits only the connection attempt, not the life of the result.
+func newBaseTransport(ctx context.Context, options Options) (*baseTransport, error) {
 	option := options.Client
 	option.Dialer.Timeout = cmp.Or(option.Dialer.Timeout, rueidis.DefaultDialTimeout)
 	option.Dialer.KeepAlive = cmp.Or(option.Dialer.KeepAlive, defaultKeepAlive)
@@ -67,15 +68,15 @@ func newRedis(ctx context.Context, options Options) (*redis, error) {
 		err = secrets.Redact(redisError(err))
 		return nil, fmt.Errorf("broadcast: connect to Redis at %s: %w", strings.Join(option.InitAddress, ", "), err)
 	}
-	return &redis{prefix: cmp.Or(options.Prefix, defaultRedisPrefix), router: router, secrets: secrets, ctx: router.ctx}, nil
+	return &baseTransport{prefix: cmp.Or(options.Prefix, defaultPrefix), router: router, secrets: secrets, ctx: router.ctx}, nil
 }
 
 // Capabilities implements [Transport].
-func (r *redis) Capabilities() Capabilities { return r.capabilities }
+func (r *baseTransport) Capabilities() Capabilities { return r.capabilities }
 
 // Close implements [Transport]. It aborts the connections without draining them, because the bus has already waited for
 // its frames.
-func (r *redis) Close(ctx context.Context) error {
+func (r *baseTransport) Close(ctx context.Context) error {
 	r.router.stop()
 	return plumbing.Within(ctx, "broadcast: connections to Redis are still closing", func() {
 		r.running.Close()

@@ -12,10 +12,10 @@ import (
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
-// redisPubSub is the transport on Redis Pub/Sub, with one channel for each topic. The subscriptions on one server share
-// a connection.
-type redisPubSub struct {
-	*redis
+// pubSubTransport is the transport on Redis Pub/Sub, with one channel for each topic. The subscriptions on one server
+// share a connection.
+type pubSubTransport struct {
+	*baseTransport
 	sharded bool
 
 	linksMu sync.Mutex
@@ -25,21 +25,21 @@ type redisPubSub struct {
 
 // NewPubSub returns the transport of broadcast.NewRedisPubSub.
 func NewPubSub(options Options) (Transport, error) {
-	return startRedis(options, Capabilities{}, func(r *redis) (Transport, error) { return newPubSub(r, false), nil })
+	return start(options, Capabilities{}, func(r *baseTransport) (Transport, error) { return newPubSub(r, false), nil })
 }
 
 // NewSharded returns the transport of broadcast.NewRedisSharded.
 func NewSharded(options Options) (Transport, error) {
-	return startRedis(options, Capabilities{Signals: true}, func(r *redis) (Transport, error) { return newPubSub(r, true), nil })
+	return start(options, Capabilities{Signals: true}, func(r *baseTransport) (Transport, error) { return newPubSub(r, true), nil })
 }
 
-func newPubSub(r *redis, sharded bool) *redisPubSub {
+func newPubSub(r *baseTransport, sharded bool) *pubSubTransport {
 	r.capabilities.Signals = sharded || r.router.kind != topology.Cluster
-	return &redisPubSub{redis: r, sharded: sharded, links: make(map[*redisServer]link), changed: make(chan struct{})}
+	return &pubSubTransport{baseTransport: r, sharded: sharded, links: make(map[*redisServer]link), changed: make(chan struct{})}
 }
 
 // serverOf returns the owner of the channel's slot for sharded Pub/Sub, and otherwise any primary.
-func (t *redisPubSub) serverOf(channel string) (*redisServer, error) {
+func (t *pubSubTransport) serverOf(channel string) (*redisServer, error) {
 	if t.sharded {
 		return t.router.owner(tracking.Slot(channel))
 	}
@@ -47,7 +47,7 @@ func (t *redisPubSub) serverOf(channel string) (*redisServer, error) {
 }
 
 // Send implements [Transport].
-func (t *redisPubSub) Send(ctx context.Context, frame Frame) (err error) {
+func (t *pubSubTransport) Send(ctx context.Context, frame Frame) (err error) {
 	defer t.redact(&err)
 	channel, verb := t.prefix+frame.Topic, "PUBLISH"
 	if t.sharded {
@@ -70,5 +70,5 @@ func (t *redisPubSub) Send(ctx context.Context, frame Frame) (err error) {
 		return nil
 	}
 	t.router.observe(server, err)
-	return t.published(frame, err)
+	return t.sendError(frame, err)
 }

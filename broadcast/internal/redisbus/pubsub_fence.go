@@ -17,14 +17,14 @@ var (
 	errDragonfly     = fmt.Errorf("a Dragonfly server delivers PUBLISH after its reply, so use NewRedisStreams: %w", buserr.ErrNoFence)
 )
 
-// Fence implements [Transport] with one round trip on the subscribed connection. Redis adds a message to the subscribers'
-// output buffers before it answers PUBLISH, even with I/O threads. So every acknowledged message arrives before the
-// reply.
+// Fence implements [Transport] with one round trip on the subscribed connection. Redis adds a message to the
+// subscribers' output buffers before it answers PUBLISH, even with I/O threads. So every acknowledged message arrives
+// before the reply.
 //
 // The command is a repeated subscription to the channel, which changes nothing. PING would not do: a proxy may answer
 // PING itself, but forwards a subscription. On a cluster, only the shard that owns the slot accepts the subscription. A
 // replica accepts it too, so HELLO checks the server's role in the same round trip.
-func (t *redisPubSub) Fence(ctx context.Context, topic string) (err error) {
+func (t *pubSubTransport) Fence(ctx context.Context, topic string) (err error) {
 	defer t.redact(&err)
 	if !t.sharded && t.router.kind == topology.Cluster {
 		return errClusterPubSub

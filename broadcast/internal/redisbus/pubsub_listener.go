@@ -13,7 +13,7 @@ import (
 // A pubSubListener keeps one channel subscribed, and resubscribes after a disconnect, failover or slot move. Its
 // goroutine does no network I/O, so Close never waits for a server.
 type pubSubListener struct {
-	transport *redisPubSub
+	transport *pubSubTransport
 	channel   string
 	receiver  Receiver
 
@@ -21,7 +21,7 @@ type pubSubListener struct {
 	stop    context.CancelFunc
 	done    chan struct{} // closed when run has returned
 	outcome chan error    // receives the result that Listen returns
-	trouble atomic.Pointer[error]
+	lastErr atomic.Pointer[error]
 
 	// These fields need no lock. The connection's reading goroutine uses them while the channel is subscribed, and run
 	// uses them otherwise.
@@ -31,10 +31,10 @@ type pubSubListener struct {
 }
 
 // Listen implements [Transport].
-func (t *redisPubSub) Listen(ctx context.Context, topic string, receiver Receiver) (_ Listener, err error) {
+func (t *pubSubTransport) Listen(ctx context.Context, topic string, receiver Receiver) (_ Listener, err error) {
 	defer t.redact(&err)
 	l := &pubSubListener{transport: t, channel: t.prefix + topic, receiver: receiver, done: make(chan struct{}), outcome: make(chan error, 1)}
-	l.trouble.Store(new(error))
+	l.lastErr.Store(new(error))
 	l.ctx, l.stop = context.WithCancel(t.ctx)
 	if !t.running.Go(l.run) {
 		l.stop()
@@ -43,7 +43,7 @@ func (t *redisPubSub) Listen(ctx context.Context, topic string, receiver Receive
 	select {
 	case err = <-l.outcome:
 	case <-ctx.Done():
-		err = plumbing.Overdue(ctx, *l.trouble.Load())
+		err = plumbing.Overdue(ctx, *l.lastErr.Load())
 	case <-t.ctx.Done():
 		err = buserr.ErrClosed
 	}
@@ -61,18 +61,18 @@ func (l *pubSubListener) run() {
 		moved := t.router.changed()
 		server, err := t.serverOf(l.channel)
 		if err != nil {
-			l.cutOff(err)
+			l.disconnected(err)
 			l.pause.Wait(l.ctx)
 			continue
 		}
 		link, changed := t.linkTo(server)
 		if link.conn != nil && link.conn.ctx.Err() == nil {
-			l.cutOff(l.serve(server, link.conn, moved))
+			l.disconnected(l.serve(server, link.conn, moved))
 			l.pause.Wait(l.ctx)
 			continue
 		}
-		if link.trouble != nil {
-			l.cutOff(link.trouble)
+		if link.err != nil {
+			l.disconnected(link.err)
 		}
 		select {
 		case <-changed:
@@ -92,7 +92,7 @@ func (l *pubSubListener) serve(server *redisServer, c *subscriberConn, moved <-c
 		select {
 		case err := <-ended:
 			if !errors.Is(redisError(err), buserr.ErrRejected) {
-				t.router.doubt.Give()
+				t.router.rediscover.Give()
 			}
 			return err
 		case <-moved:
@@ -114,7 +114,7 @@ func (l *pubSubListener) confirm() {
 	l.pause.Reset()
 	if !l.started {
 		l.started = true
-		l.settle(nil)
+		l.finishListen(nil)
 	}
 	if l.down {
 		l.down = false
@@ -122,25 +122,25 @@ func (l *pubSubListener) confirm() {
 	}
 }
 
-// cutOff handles a failed or lost subscription, and reports an open gap. Before the first confirmation it reports no
-// gap, but a permanent error makes Listen fail.
-func (l *pubSubListener) cutOff(cause error) {
+// disconnected handles a failed or lost subscription, and reports an open gap. Before the first confirmation it reports
+// no gap, but a permanent error makes Listen fail.
+func (l *pubSubListener) disconnected(cause error) {
 	cause = l.transport.secrets.Redact(redisError(cause))
-	l.trouble.Store(&cause)
+	l.lastErr.Store(&cause)
 	switch {
 	case l.ctx.Err() != nil:
 	case l.started && !l.down:
 		l.down = true
 		l.receiver.Gap(Disconnected)
 	case !l.started && errors.Is(cause, buserr.ErrRejected):
-		l.settle(cause)
+		l.finishListen(cause)
 	}
 }
 
 // DownCause implements [Listener].
-func (l *pubSubListener) DownCause() error { return *l.trouble.Load() }
+func (l *pubSubListener) DownCause() error { return *l.lastErr.Load() }
 
-func (l *pubSubListener) settle(outcome error) {
+func (l *pubSubListener) finishListen(outcome error) {
 	select {
 	case l.outcome <- outcome:
 	default:

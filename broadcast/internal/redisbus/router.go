@@ -34,11 +34,11 @@ var errReplaced = errors.New("broadcast: another Redis server has taken over")
 // former primary still accepts PUBLISH and SUBSCRIBE, but its messages do not reach the other servers. So the router
 // closes the connections to a former primary.
 type router struct {
-	option  rueidis.ClientOption
-	kind    topology.Kind
-	source  topology.Source   // asks the sentinels or the cluster for the primaries; nil for a single address
-	doubt   background.Signal // triggers a discovery, because the topology may have changed
-	builder rueidis.Builder
+	option     rueidis.ClientOption
+	kind       topology.Kind
+	source     topology.Source   // asks the sentinels or the cluster for the primaries; nil for a single address
+	rediscover background.Signal // triggers a discovery, because the topology may have changed
+	builder    rueidis.Builder
 
 	ctx     context.Context // canceled by close
 	stop    context.CancelFunc
@@ -64,7 +64,7 @@ type redisServer struct {
 // newRouter discovers the topology, and checks that Redis accepts the connection options. ctx limits only these steps,
 // not the life of the router.
 func newRouter(ctx context.Context, option rueidis.ClientOption) (*router, error) {
-	r := &router{option: option, doubt: background.NewSignal(), replaced: make(chan struct{}), servers: make(map[tracking.Node]*redisServer)}
+	r := &router{option: option, rediscover: background.NewSignal(), replaced: make(chan struct{}), servers: make(map[tracking.Node]*redisServer)}
 	r.ctx, r.stop = context.WithCancel(context.Background())
 	err := r.discover(ctx)
 	if err == nil {
@@ -101,7 +101,7 @@ func (r *router) discover(ctx context.Context) (err error) {
 
 // discovery returns the options for queries of sentinels and cluster nodes.
 func (r *router) discovery(timeout time.Duration) topology.Options {
-	return topology.Options{Redis: r.option, Timeout: timeout, Changed: r.doubt.Give, Bus: true}
+	return topology.Options{Redis: r.option, Timeout: timeout, Changed: r.rediscover.Give, Bus: true}
 }
 
 // reach checks that the primary accepts a connection. It skips a cluster, which has already answered the discovery and
@@ -128,7 +128,7 @@ func (r *router) follow() {
 		select {
 		case <-r.ctx.Done():
 			return
-		case <-r.doubt:
+		case <-r.rediscover:
 		case <-tick:
 			if r.kind == topology.Cluster && r.slotsUnchanged() && time.Since(discovered) < r.kind.RefreshInterval() {
 				continue
@@ -212,7 +212,7 @@ func (r *router) owner(slot int) (*redisServer, error) {
 			return r.serverLocked(slots.Primary)
 		}
 	}
-	r.doubt.Give()
+	r.rediscover.Give()
 	return nil, fmt.Errorf("broadcast: no node of the cluster owns the slot %d: run redis-cli --cluster fix", slot)
 }
 
@@ -276,7 +276,7 @@ func (r *router) observe(s *redisServer, err error) {
 	if !unreachable && !reply.Is(err, reply.Moved, reply.ClusterDown, reply.ReadOnly, reply.MasterDown) {
 		return
 	}
-	r.doubt.Give()
+	r.rediscover.Give()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.chosen == s {

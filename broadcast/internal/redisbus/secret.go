@@ -12,10 +12,10 @@ import (
 // This file keeps passwords out of the output of the Redis transports.
 
 // redact hides the passwords in *err. Every method of a transport that can return a reply of Redis defers it.
-func (r *redis) redact(err *error) { *err = r.secrets.Redact(*err) }
+func (r *baseTransport) redact(err *error) { *err = r.secrets.Redact(*err) }
 
 // Format implements fmt.Formatter. It prints no field, because the connection options hold the passwords.
-func (r *redis) Format(f fmt.State, _ rune) {
+func (r *baseTransport) Format(f fmt.State, _ rune) {
 	fmt.Fprintf(f, "Redis transport at %s", strings.Join(r.router.option.InitAddress, ", "))
 }
 

@@ -14,17 +14,17 @@ import (
 // not state the limit, and few ACL users may run CONFIG GET.
 type sizeLimit struct{ learned plumbing.SizeLimit }
 
-// limitHolds is how long a learned size limit applies. It expires because an operator may raise the server's limit.
-const limitHolds = time.Minute
+// sizeLimitTTL is how long a learned size limit applies. It expires because an operator may raise the server's limit.
+const sizeLimitTTL = time.Minute
 
 // FrameLimit implements [Transport].
 func (l *sizeLimit) FrameLimit(string) int { return l.learned.Bytes() }
 
-// published translates the error of publishing a frame for the bus. If the frame was too large, it also lowers the size
+// sendError translates the error of publishing a frame for the bus. If the frame was too large, it also lowers the size
 // limit.
-func (l *sizeLimit) published(frame Frame, err error) error {
+func (l *sizeLimit) sendError(frame Frame, err error) error {
 	if reply.Is(err, reply.TooLarge) {
-		l.learned.Learn(len(frame.Data)-1, limitHolds)
+		l.learned.Learn(len(frame.Data)-1, sizeLimitTTL)
 		return fmt.Errorf("%w: %d bytes, which is more than the server's proto-max-bulk-len: %w", buserr.ErrTooLarge, len(frame.Data), err)
 	}
 	return redisError(err)

@@ -18,9 +18,9 @@ const (
 	startWait    = 2 * time.Second // without StartWithoutRedis, unless Client.Dialer.Timeout is set
 )
 
-// startRedis connects to Redis, and builds the transport with the function over. If Redis is slow, or is down with
+// start connects to Redis, and builds the transport with the function over. If Redis is slow, or is down with
 // StartWithoutRedis set, it returns a placeholder that keeps connecting in the background.
-func startRedis(options Options, capabilities Capabilities, over func(*redis) (Transport, error)) (Transport, error) {
+func start(options Options, capabilities Capabilities, over func(*baseTransport) (Transport, error)) (Transport, error) {
 	if len(options.Client.InitAddress) > 0 && options.Client.Sentinel.MasterSet == "" {
 		capabilities.Address = options.Client.InitAddress[0]
 	}
@@ -36,11 +36,11 @@ func startRedis(options Options, capabilities Capabilities, over func(*redis) (T
 	if err := checkNoCredentials(options.Client); err != nil {
 		return nil, err
 	}
-	t := &absentRedis{capabilities: capabilities, connected: make(chan struct{}), failed: make(chan struct{}), refused: make(chan error, 1)}
+	t := &connectingTransport{capabilities: capabilities, connected: make(chan struct{}), failed: make(chan struct{}), fatal: make(chan error, 1)}
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	t.running.Go(func() {
 		t.run(!options.StartWithoutRedis, func() (Transport, error) {
-			r, err := newRedis(t.ctx, options)
+			r, err := newBaseTransport(t.ctx, options)
 			if err != nil {
 				return nil, err
 			}
@@ -62,7 +62,7 @@ func startRedis(options Options, capabilities Capabilities, over func(*redis) (T
 	case <-patience:
 	}
 	select {
-	case err := <-t.refused:
+	case err := <-t.fatal:
 		_ = t.Close(context.Background()) // stop the background goroutine, which may already be retrying
 		return nil, err
 	default:
@@ -70,9 +70,9 @@ func startRedis(options Options, capabilities Capabilities, over func(*redis) (T
 	}
 }
 
-// absentRedis is a placeholder for a Redis transport that has not connected yet. Until then, messages wait in the send
-// queue and Subscribe blocks. Afterwards it forwards all calls to the real transport.
-type absentRedis struct {
+// connectingTransport is a placeholder for a Redis transport that has not connected yet. Until then, messages wait in
+// the send queue and Subscribe blocks. Afterwards it forwards all calls to the real transport.
+type connectingTransport struct {
 	capabilities Capabilities
 	ctx          context.Context
 	stop         context.CancelFunc
@@ -80,21 +80,21 @@ type absentRedis struct {
 	connected    chan struct{} // closed when transport is set
 	transport    Transport
 	failed       chan struct{} // closed if the first attempt to connect fails
-	refused      chan error    // receives an error that the constructor or Listen must return
+	fatal        chan error    // receives an error that the constructor or Listen must return
 
-	mu      sync.Mutex
-	trouble error
+	mu         sync.Mutex
+	connectErr error
 }
 
-// run retries connect until it succeeds or the transport is closed. It passes permanent errors to t.refused. If
+// run retries connect until it succeeds or the transport is closed. It passes permanent errors to t.fatal. If
 // required is set (no StartWithoutRedis), it passes every error there.
-func (t *absentRedis) run(required bool, connect func() (Transport, error)) {
+func (t *connectingTransport) run(required bool, connect func() (Transport, error)) {
 	var pause background.Backoff
 	for first := true; ; first = false {
 		transport, err := connect()
 		if err == nil {
 			select {
-			case <-t.refused: //nolint:errcheck // discard the error of an earlier attempt
+			case <-t.fatal: //nolint:errcheck // discard the error of an earlier attempt
 			default:
 			}
 			t.transport = transport
@@ -102,11 +102,11 @@ func (t *absentRedis) run(required bool, connect func() (Transport, error)) {
 			return
 		}
 		t.mu.Lock()
-		t.trouble = err
+		t.connectErr = err
 		t.mu.Unlock()
 		if required || errors.Is(err, buserr.ErrRejected) {
 			select {
-			case t.refused <- err:
+			case t.fatal <- err:
 			default:
 			}
 		}
@@ -119,32 +119,32 @@ func (t *absentRedis) run(required bool, connect func() (Transport, error)) {
 	}
 }
 
-func (t *absentRedis) why() error {
+func (t *connectingTransport) notConnectedError() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.trouble == nil {
+	if t.connectErr == nil {
 		return errors.New("broadcast: there is no connection to Redis yet")
 	}
-	return t.trouble
+	return t.connectErr
 }
 
 // Capabilities implements [Transport].
-func (t *absentRedis) Capabilities() Capabilities { return t.capabilities }
+func (t *connectingTransport) Capabilities() Capabilities { return t.capabilities }
 
 // Send implements [Transport].
-func (t *absentRedis) Send(ctx context.Context, frame Frame) error {
+func (t *connectingTransport) Send(ctx context.Context, frame Frame) error {
 	select {
 	case <-t.connected:
 		return t.transport.Send(ctx, frame)
 	case <-t.ctx.Done():
 		return buserr.ErrClosed
 	default:
-		return t.why()
+		return t.notConnectedError()
 	}
 }
 
 // FrameLimit implements [Transport].
-func (t *absentRedis) FrameLimit(topic string) int {
+func (t *connectingTransport) FrameLimit(topic string) int {
 	select {
 	case <-t.connected:
 		return t.transport.FrameLimit(topic)
@@ -154,31 +154,31 @@ func (t *absentRedis) FrameLimit(topic string) int {
 }
 
 // Fence implements [Transport].
-func (t *absentRedis) Fence(ctx context.Context, topic string) error {
+func (t *connectingTransport) Fence(ctx context.Context, topic string) error {
 	select {
 	case <-t.connected:
 		return t.transport.Fence(ctx, topic)
 	default:
-		return t.why()
+		return t.notConnectedError()
 	}
 }
 
 // Listen implements [Transport].
-func (t *absentRedis) Listen(ctx context.Context, topic string, receiver Receiver) (Listener, error) {
+func (t *connectingTransport) Listen(ctx context.Context, topic string, receiver Receiver) (Listener, error) {
 	select {
 	case <-t.connected:
 		return t.transport.Listen(ctx, topic, receiver)
 	case <-t.ctx.Done():
 		return nil, buserr.ErrClosed
-	case err := <-t.refused:
+	case err := <-t.fatal:
 		return nil, err
 	case <-ctx.Done():
-		return nil, plumbing.Overdue(ctx, t.why())
+		return nil, plumbing.Overdue(ctx, t.notConnectedError())
 	}
 }
 
 // Close implements [Transport].
-func (t *absentRedis) Close(ctx context.Context) error {
+func (t *connectingTransport) Close(ctx context.Context) error {
 	t.stop()
 	if err := plumbing.Within(ctx, "broadcast: still connecting to Redis", t.running.Wait); err != nil {
 		go func() { _ = t.closeTransport(ctx) }() // clean up in the background; Close already returns an error
@@ -188,7 +188,7 @@ func (t *absentRedis) Close(ctx context.Context) error {
 }
 
 // closeTransport waits for the last attempt to connect, and closes the real transport if that attempt succeeded.
-func (t *absentRedis) closeTransport(ctx context.Context) error {
+func (t *connectingTransport) closeTransport(ctx context.Context) error {
 	t.running.Wait()
 	select {
 	case <-t.connected:

@@ -21,7 +21,7 @@ func (c *closeCounter) Close(context.Context) error {
 func TestLateTransportIsClosedAfterTheDeadline(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		inner, proceed := new(closeCounter), make(chan struct{})
-		absent := &absentRedis{connected: make(chan struct{}), stop: func() {}}
+		absent := &connectingTransport{connected: make(chan struct{}), stop: func() {}}
 		absent.running.Go(func() {
 			absent.run(false, func() (Transport, error) {
 				<-proceed

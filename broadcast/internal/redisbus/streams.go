@@ -35,18 +35,18 @@ const (
 	streamField     = "f"
 )
 
-// redisStreams is the transport on Redis Streams. Each topic has a data stream for messages and a control stream for
-// heartbeats, so that heartbeats do not push messages out. One goroutine reads all streams with one blocking XREAD.
-type redisStreams struct {
-	*redis
-	client  commander
-	slot    int // the cluster slot of all streams
-	options StreamsOptions
-	silence time.Duration // streamSilence, except in tests
-	lasting atomic.Bool   // the ACL denies PEXPIRE, so the streams never expire
-	noXLEN  atomic.Bool   // the ACL denies XLEN
-	batch   atomic.Int64  // largest COUNT of the XREAD in transact; halved when that read times out
-	start   sync.Once
+// streamsTransport is the transport on Redis Streams. Each topic has a data stream for messages and a control stream
+// for heartbeats, so that heartbeats do not push messages out. One goroutine reads all streams with one blocking XREAD.
+type streamsTransport struct {
+	*baseTransport
+	client    commander
+	slot      int // the cluster slot of all streams
+	options   StreamsOptions
+	silence   time.Duration // streamSilence, except in tests
+	noPEXPIRE atomic.Bool   // the ACL denies PEXPIRE, so the streams never expire
+	noXLEN    atomic.Bool   // the ACL denies XLEN
+	batch     atomic.Int64  // largest COUNT of the XREAD in transact; halved when that read times out
+	start     sync.Once
 
 	mu        sync.Mutex
 	listeners map[*streamListener]struct{}
@@ -54,7 +54,7 @@ type redisStreams struct {
 	interrupt context.CancelFunc    // cancels the blocked XREAD when a topic is added or removed
 
 	// Only the reading goroutine uses these fields.
-	asked          time.Time    // when the last round of reading all streams began
+	roundBegan     time.Time    // when the last round of reading all streams began
 	server         *redisServer // the server of the last read, to detect a failover
 	interrupted    bool         // a change of the listeners has canceled the last read
 	catchUpEntries int          // how many entries of the last catch-up read would fit catchUpBytes; 0 outside a catch-up
@@ -70,12 +70,12 @@ func NewStreams(options StreamsOptions) (Transport, error) {
 	); err != nil {
 		return nil, err
 	}
-	return startRedis(options.Options, Capabilities{Replay: true, Signals: true}, func(r *redis) (Transport, error) {
+	return start(options.Options, Capabilities{Replay: true, Signals: true}, func(r *baseTransport) (Transport, error) {
 		if !strings.Contains(r.prefix, "{") {
 			r.prefix = "{" + r.prefix + "}"
 		}
-		t := &redisStreams{
-			redis: r, slot: tracking.Slot(r.prefix), options: options, silence: streamSilence,
+		t := &streamsTransport{
+			baseTransport: r, slot: tracking.Slot(r.prefix), options: options, silence: streamSilence,
 			listeners: make(map[*streamListener]struct{}), retained: make(map[string]*retention),
 		}
 		t.options.Client = rueidis.ClientOption{} // fmt bypasses Format for a transport in an unexported field
@@ -100,14 +100,14 @@ func NewStreams(options StreamsOptions) (Transport, error) {
 	})
 }
 
-func (t *redisStreams) dataKey(topic string) string    { return t.prefix + "stream:" + topic }
+func (t *streamsTransport) dataKey(topic string) string { return t.prefix + "stream:" + topic }
 
-func (t *redisStreams) controlKey(topic string) string { return t.prefix + "control:" + topic }
+func (t *streamsTransport) controlKey(topic string) string { return t.prefix + "control:" + topic }
 
 // Send implements [Transport]. Each XADD also trims the stream: by length, or by ID when MaxBytes or MaxAge is
 // exceeded. An idle topic has no message to trim with, so a heartbeat is then added to the data stream instead of the
 // control stream. Nodes of every version accept a heartbeat there.
-func (t *redisStreams) Send(ctx context.Context, frame Frame) (err error) {
+func (t *streamsTransport) Send(ctx context.Context, frame Frame) (err error) {
 	defer t.redact(&err)
 	kept := t.retention(frame.Topic)
 	from, excess := kept.due()
@@ -128,7 +128,7 @@ func (t *redisStreams) Send(ctx context.Context, frame Frame) (err error) {
 	}
 	id, err := t.add(ctx, frame, command)
 	if err != nil {
-		return t.published(frame, err)
+		return t.sendError(frame, err)
 	}
 	if excess > 0 && !kept.trimmed(from, id) {
 		return errors.New("broadcast: the stream was replaced while the message was added")
@@ -142,7 +142,7 @@ func (t *redisStreams) Send(ctx context.Context, frame Frame) (err error) {
 }
 
 // add sends the XADD command of a frame, and returns the ID of the new entry.
-func (t *redisStreams) add(ctx context.Context, frame Frame, command rueidis.Completed) (id string, err error) {
+func (t *streamsTransport) add(ctx context.Context, frame Frame, command rueidis.Completed) (id string, err error) {
 	server, err := t.router.owner(t.slot)
 	if err != nil {
 		return "", err
@@ -154,7 +154,7 @@ func (t *redisStreams) add(ctx context.Context, frame Frame, command rueidis.Com
 	return id, err
 }
 
-func (t *redisStreams) retention(topic string) *retention {
+func (t *streamsTransport) retention(topic string) *retention {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := t.retained[topic]
@@ -166,9 +166,9 @@ func (t *redisStreams) retention(topic string) *retention {
 }
 
 // renew extends the TTL of a topic's streams. So the streams expire only when no node sends heartbeats on the topic.
-func (t *redisStreams) renew(ctx context.Context, topic string, kept *retention) {
+func (t *streamsTransport) renew(ctx context.Context, topic string, kept *retention) {
 	life := max(2*t.options.MaxAge, minStreamLife)
-	if t.lasting.Load() || !kept.renew(life) {
+	if t.noPEXPIRE.Load() || !kept.renew(life) {
 		return
 	}
 	for _, key := range []string{t.dataKey(topic), t.controlKey(topic)} {
@@ -176,7 +176,7 @@ func (t *redisStreams) renew(ctx context.Context, topic string, kept *retention)
 		// PEXPIRE, the streams never expire.
 		err := redisError(t.client.Do(ctx, t.client.B().Pexpire().Key(key).Milliseconds(life.Milliseconds()).Build()).Error())
 		if errors.Is(err, buserr.ErrRejected) {
-			t.lasting.Store(true)
+			t.noPEXPIRE.Store(true)
 			return
 		}
 	}
@@ -184,7 +184,7 @@ func (t *redisStreams) renew(ctx context.Context, topic string, kept *retention)
 
 // Listen implements [Transport]. It returns as soon as it knows the stream's last ID, because the reading goroutine
 // will read every entry after that ID.
-func (t *redisStreams) Listen(ctx context.Context, topic string, receiver Receiver) (_ Listener, err error) {
+func (t *streamsTransport) Listen(ctx context.Context, topic string, receiver Receiver) (_ Listener, err error) {
 	defer t.redact(&err)
 	l := &streamListener{
 		transport: t, data: t.dataKey(topic), control: t.controlKey(topic), receiver: receiver, retention: t.retention(topic),
@@ -212,7 +212,7 @@ func (t *redisStreams) Listen(ctx context.Context, topic string, receiver Receiv
 // locate sets the listener's position to the last IDs of its streams. XREAD with the ID "$" would not do, because it
 // misses the entries that are added between two reads. locate also tries one XREAD, because the ACL may allow XINFO but
 // deny XREAD.
-func (t *redisStreams) locate(ctx context.Context, l *streamListener) error {
+func (t *streamsTransport) locate(ctx context.Context, l *streamListener) error {
 	data, err := t.info(ctx, l.data)
 	if err != nil {
 		return err
@@ -232,7 +232,7 @@ func (t *redisStreams) locate(ctx context.Context, l *streamListener) error {
 	return nil
 }
 
-func (t *redisStreams) info(ctx context.Context, key string) (streamInfo, error) {
+func (t *streamsTransport) info(ctx context.Context, key string) (streamInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	answer := t.client.Do(ctx, t.client.B().XinfoStream().Key(key).Build())
@@ -243,7 +243,7 @@ func (t *redisStreams) info(ctx context.Context, key string) (streamInfo, error)
 	return infoOf(message)
 }
 
-func (t *redisStreams) changedLocked() {
+func (t *streamsTransport) changedLocked() {
 	if t.interrupt != nil {
 		t.interrupt()
 	}

@@ -22,9 +22,9 @@ const maxCatchUpBatches = 8
 const minCatchUpCount = 16
 
 // catchUp reads all streams once, without blocking. It adds XINFO STREAM for the lagging streams, which may have lost
-// entries. The topics share a round trip, as in readTail. Otherwise a node that has fallen behind would read more slowly
-// than before, and might never recover.
-func (t *redisStreams) catchUp(listeners []*streamListener) error {
+// entries. The topics share a round trip, as in readTail. Otherwise a node that has fallen behind would read more
+// slowly than before, and might never recover.
+func (t *streamsTransport) catchUp(listeners []*streamListener) error {
 	var lagging, current []*streamListener
 	for _, l := range listeners {
 		if l.mustVerify() {
@@ -46,7 +46,8 @@ func (t *redisStreams) catchUp(listeners []*streamListener) error {
 		if err != nil {
 			return err
 		}
-		// Each XINFO STREAM returns two whole frames, even for an idle topic. So the groups grow only while they are fast.
+		// Each XINFO STREAM returns two whole frames, even for an idle topic. So the groups grow only while they are
+		// fast.
 		if len(group) == t.catchUpTopics && time.Since(began) < commandTimeout/4 {
 			t.catchUpTopics = min(2*len(group), streamBatch)
 		}
@@ -56,7 +57,7 @@ func (t *redisStreams) catchUp(listeners []*streamListener) error {
 }
 
 // readTogether reads lagging and current topics in one transaction, and delivers their entries.
-func (t *redisStreams) readTogether(lagging, current []*streamListener, stalled func() bool) error {
+func (t *streamsTransport) readTogether(lagging, current []*streamListener, stalled func() bool) error {
 	describe := lists.Map(lagging, func(l *streamListener) rueidis.Completed {
 		return t.client.B().XinfoStream().Key(l.data).Build()
 	})
@@ -89,13 +90,13 @@ func (t *redisStreams) readTogether(lagging, current []*streamListener, stalled 
 
 // catchUpBudget returns how many frames the lagging topics may read in one round trip. They share one batch, until a
 // reply has shown that their frames are small.
-func (t *redisStreams) catchUpBudget() int {
+func (t *streamsTransport) catchUpBudget() int {
 	batch := int(t.batch.Load())
 	return min(max(batch, t.catchUpEntries), maxCatchUpBatches*batch)
 }
 
 // catchUpCount returns the COUNT of an XREAD with so many lagging topics.
-func (t *redisStreams) catchUpCount(lagging int) int {
+func (t *streamsTransport) catchUpCount(lagging int) int {
 	share := t.catchUpBudget() / max(lagging, 1)
 	return min(max(share, 1), int(t.batch.Load()))
 }

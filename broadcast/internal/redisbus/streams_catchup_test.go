@@ -33,7 +33,7 @@ func (c watched) DoMulti(ctx context.Context, commands ...rueidis.Completed) []r
 }
 
 // disconnectedTopics returns a listener with an open gap for each backlog, which is a number of unread frames.
-func disconnectedTopics(t *testing.T, streams *redisStreams, frame string, backlogs ...int) (listeners []*streamListener) {
+func disconnectedTopics(t *testing.T, streams *streamsTransport, frame string, backlogs ...int) (listeners []*streamListener) {
 	t.Helper()
 	const fill = `for i = 1, ARGV[1] do redis.call('XADD', KEYS[1], '*', ARGV[2], ARGV[3]) end return 1`
 	for i, frames := range backlogs {
@@ -50,7 +50,7 @@ func disconnectedTopics(t *testing.T, streams *redisStreams, frame string, backl
 func callsOf(l *streamListener) []string { return l.receiver.(*log).calls }
 
 // readUntilCurrent reads until no topic lags.
-func readUntilCurrent(t *testing.T, streams *redisStreams, listeners []*streamListener) {
+func readUntilCurrent(t *testing.T, streams *streamsTransport, listeners []*streamListener) {
 	t.Helper()
 	for slices.ContainsFunc(listeners, (*streamListener).mustVerify) {
 		testutil.Check(t, streams.read(t.Context(), listeners))

@@ -26,7 +26,7 @@ type checkpoint struct {
 
 // readSince reads a stream for a fence, with the same result as readCounted. If XINFO STREAM would return large frames,
 // readSince uses XLEN and derives the counters from the last checkpoint.
-func (t *redisStreams) readSince(
+func (t *streamsTransport) readSince(
 	ctx context.Context, key string, from streamCursor, last checkpoint,
 ) (countedRead, error) {
 	keys, positions := []string{key}, []string{from.position}

@@ -12,10 +12,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 )
 
-// Fence implements [Transport]. It reads the topic's stream to its end, together with the counters that reveal a loss. A
-// proxy cannot answer that read itself, because the read names a key. Fence runs concurrently with the blocked XREAD,
+// Fence implements [Transport]. It reads the topic's stream to its end, together with the counters that reveal a loss.
+// A proxy cannot answer that read itself, because the read names a key. Fence runs concurrently with the blocked XREAD,
 // because interrupting XREAD costs a connection on servers without CLIENT UNBLOCK.
-func (t *redisStreams) Fence(ctx context.Context, topic string) (err error) {
+func (t *streamsTransport) Fence(ctx context.Context, topic string) (err error) {
 	defer t.redact(&err)
 	l := t.listenerOf(topic)
 	if l == nil {
@@ -45,7 +45,7 @@ func (t *redisStreams) Fence(ctx context.Context, topic string) (err error) {
 	}
 }
 
-func (t *redisStreams) listenerOf(topic string) *streamListener {
+func (t *streamsTransport) listenerOf(topic string) *streamListener {
 	key := t.dataKey(topic)
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -59,7 +59,7 @@ func (t *redisStreams) listenerOf(topic string) *streamListener {
 
 // readUntilDone calls readSince, but returns as soon as ctx ends. rueidis itself may keep waiting until a deadline, or
 // for another caller's dial.
-func (t *redisStreams) readUntilDone(
+func (t *streamsTransport) readUntilDone(
 	ctx context.Context, key string, from streamCursor, last checkpoint,
 ) (countedRead, error) {
 	var read countedRead
@@ -87,14 +87,14 @@ func (l *streamListener) beginFence() (streamCursor, error) {
 	if l.down {
 		return streamCursor{}, buserr.ErrLinkDown
 	}
-	l.fencing, l.meanwhile = true, nil
+	l.fencing, l.duringFence = true, nil
 	return l.cursorLocked(), nil
 }
 
 func (l *streamListener) endFence() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.fencing, l.meanwhile = false, nil
+	l.fencing, l.duringFence = false, nil
 }
 
 // takeFence delivers the entries that a fence has read. It reports whether the receiver now has every entry, or a gap
@@ -105,14 +105,14 @@ func (l *streamListener) takeFence(from streamCursor, read countedRead) bool {
 	if l.gaps != from.gaps {
 		return false
 	}
-	if len(l.meanwhile) == 0 {
+	if len(l.duringFence) == 0 {
 		l.takeCounted(read)
 		return !read.full
 	}
 	// The reading goroutine has delivered entries meanwhile, without checking the stream's counters. The fence succeeds
 	// only if both reads returned the same entries, and the counters show that none is missing.
-	both := min(len(l.meanwhile), len(read.data))
-	same := slices.EqualFunc(read.data[:both], l.meanwhile[:both], func(entry rueidis.XRangeSlice, id string) bool { return entry.ID == id })
+	both := min(len(l.duringFence), len(read.data))
+	same := slices.EqualFunc(read.data[:both], l.duringFence[:both], func(entry rueidis.XRangeSlice, id string) bool { return entry.ID == id })
 	if !same || !read.continues(from) {
 		l.verify = true
 		return false

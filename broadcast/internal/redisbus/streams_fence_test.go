@@ -130,13 +130,13 @@ func TestStreamFenceAsksForTheRole(t *testing.T) {
 	t.Cleanup(func() { testutil.Check(t, sentinel.Close()) })
 	watched := sentinel.ClientOption()
 	watched.Sentinel.MasterSet = redistest.SentinelMaster
-	var transports []*redisStreams
+	var transports []*streamsTransport
 	for _, option := range []rueidis.ClientOption{server.ClientOption(), watched} {
 		option.Dialer.Timeout, option.ConnWriteTimeout = time.Minute, time.Minute
 		transport, err := NewStreams(StreamsOptions{Options: Options{Client: option}})
 		testutil.Check(t, err)
 		t.Cleanup(func() { testutil.Check(t, transport.Close(context.Background())) })
-		streams := transport.(*redisStreams)
+		streams := transport.(*streamsTransport)
 		l, _ := streamOf(t, streams, "topic", 0)
 		streams.listeners[l], transports = struct{}{}, append(transports, streams)
 		testutil.Check(t, streams.Fence(t.Context(), "topic"))

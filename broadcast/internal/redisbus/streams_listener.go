@@ -12,14 +12,14 @@ import (
 // A streamListener is the subscription to one topic's streams. The transport's reading goroutine and a fence may read
 // the data stream concurrently. Neither holds mu while it waits for Redis.
 type streamListener struct {
-	transport *redisStreams
+	transport *streamsTransport
 	retention *retention
 	data      string // key of the stream of messages
 	control   string // key of the stream of heartbeats
 
 	// Only the reading goroutine uses these fields.
-	heard   time.Time // when a read last returned an entry
-	refused time.Time // when the server last refused to read the stream; zero while reads work
+	lastEntry time.Time // when a read last returned an entry
+	refused   time.Time // when the server last refused to read the stream; zero while reads work
 
 	checkpoint checkpoint // used only by fences, which run one at a time
 
@@ -30,13 +30,13 @@ type streamListener struct {
 	controlAfter string // ID of the last heartbeat read
 	// index is the ordinal of the entry at position among all entries ever added to the stream. Comparing it with the
 	// counters of XINFO STREAM shows how many unread entries were trimmed.
-	index     uint64
-	gaps      uint64   // number of gaps reported; a change invalidates the reads in flight
-	verify    bool     // entries may have been trimmed, so the next read must check with XINFO STREAM
-	down      bool     // an open gap has been reported
-	trouble   error    // the last cause passed to lost
-	fencing   bool     // a fence is reading
-	meanwhile []string // IDs of the data entries delivered since the fence's read began
+	index       uint64
+	gaps        uint64   // number of gaps reported; a change invalidates the reads in flight
+	verify      bool     // entries may have been trimmed, so the next read must check with XINFO STREAM
+	down        bool     // an open gap has been reported
+	lastErr     error    // the last cause passed to lost
+	fencing     bool     // a fence is reading
+	duringFence []string // IDs of the data entries delivered since the fence's read began
 }
 
 // A streamCursor is a snapshot of a listener's position, taken before a read.
@@ -151,9 +151,9 @@ func (l *streamListener) catchUp(info streamInfo, data, control []rueidis.XRange
 //  3. New entries get IDs below the position, so XREAD never returns them.
 func (l *streamListener) isSilent(entries int) bool {
 	now := time.Now()
-	silent := entries == 0 && !l.heard.IsZero() && now.Sub(l.heard) > l.transport.silence
-	if entries > 0 || silent || l.heard.IsZero() {
-		l.heard = now
+	silent := entries == 0 && !l.lastEntry.IsZero() && now.Sub(l.lastEntry) > l.transport.silence
+	if entries > 0 || silent || l.lastEntry.IsZero() {
+		l.lastEntry = now
 	}
 	return silent
 }
@@ -169,7 +169,7 @@ func (l *streamListener) deliver(data, control []rueidis.XRangeSlice) {
 		l.position = entry.ID
 		l.index++
 		if l.fencing {
-			l.meanwhile = append(l.meanwhile, entry.ID)
+			l.duringFence = append(l.duringFence, entry.ID)
 		}
 		frame := entryFrame(entry)
 		l.frame(frame)
@@ -201,14 +201,14 @@ func entryFrame(entry rueidis.XRangeSlice) []byte {
 func (l *streamListener) DownCause() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.transport.secrets.Redact(l.trouble)
+	return l.transport.secrets.Redact(l.lastErr)
 }
 
 // lost records a failed read, and opens a gap.
 func (l *streamListener) lost(cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.trouble = cause
+	l.lastErr = cause
 	l.verify = true
 	if !l.down {
 		l.down = true

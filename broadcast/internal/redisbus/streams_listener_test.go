@@ -96,7 +96,7 @@ func TestStreamCatchUp(t *testing.T) {
 }
 
 // streamOf makes a listener that reads a topic from its beginning when the test says so, and publishes frames for it.
-func streamOf(t *testing.T, streams *redisStreams, topic string, frames int) (*streamListener, *calls) {
+func streamOf(t *testing.T, streams *streamsTransport, topic string, frames int) (*streamListener, *calls) {
 	t.Helper()
 	for range frames {
 		if err := streams.Send(t.Context(), Frame{Topic: topic, Data: []byte("frame")}); err != nil {

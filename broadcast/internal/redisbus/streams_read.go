@@ -16,7 +16,7 @@ import (
 )
 
 // run reads until the transport is closed.
-func (t *redisStreams) run() {
+func (t *streamsTransport) run() {
 	var pause background.Backoff
 	for t.ctx.Err() == nil {
 		listeners, ctx, cancel := t.next()
@@ -41,7 +41,7 @@ func (t *redisStreams) run() {
 }
 
 // next returns the listeners for the next read, and a context that is canceled when a listener is added or removed.
-func (t *redisStreams) next() ([]*streamListener, context.Context, context.CancelFunc) {
+func (t *streamsTransport) next() ([]*streamListener, context.Context, context.CancelFunc) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	ctx, cancel := context.WithCancel(t.ctx)
@@ -52,7 +52,7 @@ func (t *redisStreams) next() ([]*streamListener, context.Context, context.Cance
 // read performs one round of reading. Normally it blocks in one XREAD for all streams. If any stream may have lost
 // entries, it calls catchUp instead. A stream that the server refuses is left out, and retried alone once every
 // streamBlock.
-func (t *redisStreams) read(ctx context.Context, listeners []*streamListener) error {
+func (t *streamsTransport) read(ctx context.Context, listeners []*streamListener) error {
 	if len(listeners) == 0 {
 		<-ctx.Done()
 		return nil
@@ -87,7 +87,7 @@ func (t *redisStreams) read(ctx context.Context, listeners []*streamListener) er
 }
 
 // readEach reads streams one by one. A refusal, such as WRONGTYPE or NOPERM, opens a gap on its topic alone.
-func (t *redisStreams) readEach(listeners []*streamListener) error {
+func (t *streamsTransport) readEach(listeners []*streamListener) error {
 	for _, l := range listeners {
 		l.refused = time.Time{}
 		if err := t.readVerified(t.ctx, l); errors.Is(err, buserr.ErrRejected) {
@@ -101,7 +101,7 @@ func (t *redisStreams) readEach(listeners []*streamListener) error {
 }
 
 // readTail waits for new entries on all streams with one blocking XREAD, and delivers them.
-func (t *redisStreams) readTail(ctx context.Context, listeners []*streamListener) error {
+func (t *streamsTransport) readTail(ctx context.Context, listeners []*streamListener) error {
 	from, keys, positions := cursorsOf(listeners)
 	// Only this timeout detects a dead connection, because rueidis does not ping while a command blocks.
 	reading, cancel := context.WithTimeout(ctx, streamBlock+t.router.option.ConnWriteTimeout)
@@ -134,9 +134,9 @@ func cursorsOf(listeners []*streamListener) (from []streamCursor, keys, position
 
 // beginRound records the start of a read of all streams. stalled reports whether the previous round began so long ago
 // that unread entries may have been trimmed by age.
-func (t *redisStreams) beginRound() (stalled func() bool) {
-	before := t.asked
-	t.asked = time.Now()
+func (t *streamsTransport) beginRound() (stalled func() bool) {
+	before := t.roundBegan
+	t.roundBegan = time.Now()
 	return func() bool { return !before.IsZero() && time.Since(before) > minStreamAge/2 }
 }
 
@@ -160,7 +160,7 @@ func sizeOf(batch []rueidis.XRangeSlice) int {
 
 // readVerified reads a topic's new entries together with XINFO STREAM, whose counters reveal lost entries. It delivers
 // the entries, and reports any loss as a gap.
-func (t *redisStreams) readVerified(ctx context.Context, l *streamListener) error {
+func (t *streamsTransport) readVerified(ctx context.Context, l *streamListener) error {
 	from := l.cursor()
 	read, err := t.readCounted(ctx, []string{l.data, l.control}, []string{from.position, from.controlAfter})
 	if err == nil {
@@ -178,13 +178,13 @@ type countedRead struct {
 
 // readCounted runs XREAD and XINFO STREAM in one transaction, so the counters show whether unread entries were trimmed,
 // and from Redis 7 exactly how many. keys are a topic's data stream and, optionally, its control stream.
-func (t *redisStreams) readCounted(ctx context.Context, keys, positions []string) (countedRead, error) {
+func (t *streamsTransport) readCounted(ctx context.Context, keys, positions []string) (countedRead, error) {
 	return t.readWith(ctx, t.client.B().XinfoStream().Key(keys[0]).Build(), infoOf, keys, positions)
 }
 
 // readWith runs XREAD in one transaction with describe, which is XINFO STREAM or XLEN of the first key. parse decodes
 // the reply to describe.
-func (t *redisStreams) readWith(
+func (t *streamsTransport) readWith(
 	ctx context.Context, describe rueidis.Completed, parse func(rueidis.RedisMessage) (streamInfo, error),
 	keys, positions []string,
 ) (countedRead, error) {
@@ -206,7 +206,7 @@ func (t *redisStreams) readWith(
 
 // transact runs the commands of describe and an XREAD in one transaction. It returns the replies to describe, and up to
 // count entries for each key.
-func (t *redisStreams) transact(
+func (t *streamsTransport) transact(
 	ctx context.Context, describe []rueidis.Completed, count int, keys, positions []string,
 ) ([]rueidis.RedisMessage, map[string][]rueidis.XRangeSlice, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)

@@ -72,8 +72,8 @@ func (r *retention) added(id string, size int) {
 }
 
 // read records an entry that this node has read. A heartbeat in the data stream means that its sender has trimmed the
-// stream: see [redisStreams.Send]. So read forgets the parts that were due for trimming trimLag ago. Parts that became
-// due later may still be in the stream.
+// stream: see [streamsTransport.Send]. So read forgets the parts that were due for trimming trimLag ago. Parts that
+// became due later may still be in the stream.
 func (r *retention) read(id string, size int, isHeartbeat bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

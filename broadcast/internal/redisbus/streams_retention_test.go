@@ -83,7 +83,7 @@ func TestRetention(t *testing.T) {
 }
 
 // shortLived makes a transport over streams whose bounds are below what options allow.
-func shortLived(t *testing.T, server *redistest.Server, bytes int64, age time.Duration) *redisStreams {
+func shortLived(t *testing.T, server *redistest.Server, bytes int64, age time.Duration) *streamsTransport {
 	t.Helper()
 	option := server.ClientOption()
 	option.ConnWriteTimeout, option.Dialer.Timeout = time.Minute, time.Minute // a busy machine must not look like a dead connection
@@ -92,12 +92,12 @@ func shortLived(t *testing.T, server *redistest.Server, bytes int64, age time.Du
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = transport.Close(context.Background()) })
-	streams := transport.(*redisStreams)
+	streams := transport.(*streamsTransport)
 	streams.options.MaxBytes, streams.options.MaxAge = bytes, age
 	return streams
 }
 
-func (t *redisStreams) testInfo(ctx context.Context, topic string) (streamInfo, int64, error) {
+func (t *streamsTransport) testInfo(ctx context.Context, topic string) (streamInfo, int64, error) {
 	info, err := t.info(ctx, t.dataKey(topic))
 	if err != nil {
 		return info, 0, err
@@ -110,7 +110,7 @@ func (t *redisStreams) testInfo(ctx context.Context, topic string) (streamInfo, 
 }
 
 // hasCounted reports whether a node has taken note of all that a stream holds.
-func (t *redisStreams) hasCounted(tb testing.TB, topic string) bool {
+func (t *streamsTransport) hasCounted(tb testing.TB, topic string) bool {
 	info, err := t.info(tb.Context(), t.dataKey(topic))
 	if err != nil {
 		tb.Fatal(err)
