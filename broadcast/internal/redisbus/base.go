@@ -68,7 +68,8 @@ func newBaseTransport(ctx context.Context, options Options) (*baseTransport, err
 		err = secrets.Redact(redisError(err))
 		return nil, fmt.Errorf("broadcast: connect to Redis at %s: %w", strings.Join(option.InitAddress, ", "), err)
 	}
-	return &baseTransport{prefix: cmp.Or(options.Prefix, defaultPrefix), router: router, secrets: secrets, ctx: router.ctx}, nil
+	prefix := cmp.Or(options.Prefix, defaultPrefix)
+	return &baseTransport{prefix: prefix, router: router, secrets: secrets, ctx: router.ctx}, nil
 }
 
 // Capabilities implements [Transport].

@@ -25,17 +25,26 @@ type pubSubTransport struct {
 
 // NewPubSub returns the transport of broadcast.NewRedisPubSub.
 func NewPubSub(options Options) (Transport, error) {
-	return start(options, Capabilities{}, func(r *baseTransport) (Transport, error) { return newPubSub(r, false), nil })
+	return start(options, Capabilities{}, func(base *baseTransport) (Transport, error) {
+		return newPubSub(base, false), nil
+	})
 }
 
 // NewSharded returns the transport of broadcast.NewRedisSharded.
 func NewSharded(options Options) (Transport, error) {
-	return start(options, Capabilities{Signals: true}, func(r *baseTransport) (Transport, error) { return newPubSub(r, true), nil })
+	return start(options, Capabilities{Signals: true}, func(base *baseTransport) (Transport, error) {
+		return newPubSub(base, true), nil
+	})
 }
 
-func newPubSub(r *baseTransport, sharded bool) *pubSubTransport {
-	r.capabilities.Signals = sharded || r.router.kind != topology.Cluster
-	return &pubSubTransport{baseTransport: r, sharded: sharded, links: make(map[*redisServer]link), changed: make(chan struct{})}
+func newPubSub(base *baseTransport, sharded bool) *pubSubTransport {
+	base.capabilities.Signals = sharded || base.router.kind != topology.Cluster
+	return &pubSubTransport{
+		baseTransport: base,
+		sharded:       sharded,
+		links:         make(map[*redisServer]link),
+		changed:       make(chan struct{}),
+	}
 }
 
 // serverOf returns the owner of the channel's slot for sharded Pub/Sub, and otherwise any primary.

@@ -103,7 +103,8 @@ func (c *subscriberConn) close(cause error) {
 func (c *subscriberConn) handshake(option rueidis.ClientOption) (err error) {
 	user := rueidis.AuthCredentials{Username: option.Username, Password: option.Password}
 	if option.AuthCredentialsFn != nil {
-		if user, err = option.AuthCredentialsFn(rueidis.AuthCredentialsContext{Address: c.socket.RemoteAddr()}); err != nil {
+		user, err = option.AuthCredentialsFn(rueidis.AuthCredentialsContext{Address: c.socket.RemoteAddr()})
+		if err != nil {
 			return err
 		}
 	}
@@ -113,7 +114,8 @@ func (c *subscriberConn) handshake(option rueidis.ClientOption) (err error) {
 		further = append(further, auth)
 	}
 	if option.ClientName != "" {
-		hello, further = append(hello, "SETNAME", option.ClientName), append(further, []string{"CLIENT", "SETNAME", option.ClientName})
+		hello = append(hello, "SETNAME", option.ClientName)
+		further = append(further, []string{"CLIENT", "SETNAME", option.ClientName})
 	}
 	if !option.AlwaysRESP2 {
 		if _, err = c.do(c.ctx, hello...); err == nil {

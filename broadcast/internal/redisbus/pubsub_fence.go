@@ -13,8 +13,10 @@ import (
 )
 
 var (
-	errClusterPubSub = fmt.Errorf("a cluster passes PUBLISH on after its reply, so use NewRedisSharded or NewRedisStreams: %w", buserr.ErrNoFence)
-	errDragonfly     = fmt.Errorf("a Dragonfly server delivers PUBLISH after its reply, so use NewRedisStreams: %w", buserr.ErrNoFence)
+	errClusterPubSub = fmt.Errorf("a cluster passes PUBLISH on after its reply, "+
+		"so use NewRedisSharded or NewRedisStreams: %w", buserr.ErrNoFence)
+	errDragonfly = fmt.Errorf("a Dragonfly server delivers PUBLISH after its reply, "+
+		"so use NewRedisStreams: %w", buserr.ErrNoFence)
 )
 
 // Fence implements [Transport] with one round trip on the subscribed connection. Redis adds a message to the

@@ -33,7 +33,13 @@ type pubSubListener struct {
 // Listen implements [Transport].
 func (t *pubSubTransport) Listen(ctx context.Context, topic string, receiver Receiver) (_ Listener, err error) {
 	defer t.redact(&err)
-	l := &pubSubListener{transport: t, channel: t.prefix + topic, receiver: receiver, done: make(chan struct{}), outcome: make(chan error, 1)}
+	l := &pubSubListener{
+		transport: t,
+		channel:   t.prefix + topic,
+		receiver:  receiver,
+		done:      make(chan struct{}),
+		outcome:   make(chan error, 1),
+	}
 	l.lastErr.Store(new(error))
 	l.ctx, l.stop = context.WithCancel(t.ctx)
 	if !t.running.Go(l.run) {

@@ -64,7 +64,12 @@ type redisServer struct {
 // newRouter discovers the topology, and checks that Redis accepts the connection options. ctx limits only these steps,
 // not the life of the router.
 func newRouter(ctx context.Context, option rueidis.ClientOption) (*router, error) {
-	r := &router{option: option, rediscover: background.NewSignal(), replaced: make(chan struct{}), servers: make(map[tracking.Node]*redisServer)}
+	r := &router{
+		option:     option,
+		rediscover: background.NewSignal(),
+		replaced:   make(chan struct{}),
+		servers:    make(map[tracking.Node]*redisServer),
+	}
 	r.ctx, r.stop = context.WithCancel(context.Background())
 	err := r.discover(ctx)
 	if err == nil {
@@ -111,7 +116,8 @@ func (r *router) reach(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.builder = s.Client().B(); r.kind == topology.Cluster {
+	r.builder = s.Client().B()
+	if r.kind == topology.Cluster {
 		return nil
 	}
 	if err := s.Reach(ctx); !conn.Misdirected(err) {
@@ -160,7 +166,8 @@ func (r *router) slotsUnchanged() bool {
 		if err == nil && *owned == *topology.OwnSlots(tracking.Topology{Self: s.node.ID, Slots: slots}) {
 			continue
 		}
-		if unchanged = false; err == nil && owned.Empty() || errors.Is(err, conn.ErrWrongServer) {
+		unchanged = false
+		if err == nil && owned.Empty() || errors.Is(err, conn.ErrWrongServer) {
 			r.mu.Lock()
 			r.retireLocked(s)
 			r.mu.Unlock()
@@ -223,7 +230,8 @@ func (r *router) anyPrimary() (_ *redisServer, err error) {
 	if r.chosen == nil || r.chosen.ctx.Err() != nil {
 		primaries := topology.Primaries(r.view)
 		if len(primaries) == 0 {
-			return nil, errors.New("broadcast: the cluster names no address of a primary: set cluster-announce-ip or cluster-announce-hostname")
+			return nil, errors.New("broadcast: the cluster names no address of a primary: " +
+				"set cluster-announce-ip or cluster-announce-hostname")
 		}
 		r.chosen, err = r.serverLocked(primaries[rand.IntN(len(primaries))])
 	}

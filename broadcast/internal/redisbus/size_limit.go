@@ -25,7 +25,8 @@ func (l *sizeLimit) FrameLimit(string) int { return l.learned.Bytes() }
 func (l *sizeLimit) sendError(frame Frame, err error) error {
 	if reply.Is(err, reply.TooLarge) {
 		l.learned.Learn(len(frame.Data)-1, sizeLimitTTL)
-		return fmt.Errorf("%w: %d bytes, which is more than the server's proto-max-bulk-len: %w", buserr.ErrTooLarge, len(frame.Data), err)
+		return fmt.Errorf("%w: %d bytes, which is more than the server's proto-max-bulk-len: %w",
+			buserr.ErrTooLarge, len(frame.Data), err)
 	}
 	return redisError(err)
 }

@@ -18,48 +18,47 @@ const (
 	startWait    = 2 * time.Second // without StartWithoutRedis, unless Client.Dialer.Timeout is set
 )
 
-// start connects to Redis, and builds the transport with the function over. If Redis is slow, or is down with
-// StartWithoutRedis set, it returns a placeholder that keeps connecting in the background.
-func start(options Options, capabilities Capabilities, over func(*baseTransport) (Transport, error)) (Transport, error) {
-	if len(options.Client.InitAddress) > 0 && options.Client.Sentinel.MasterSet == "" {
-		capabilities.Address = options.Client.InitAddress[0]
-	}
-	switch {
-	case capabilities.Replay && options.JoinDatabases:
-		return nil, errors.New("broadcast: RedisOptions.JoinDatabases is for Pub/Sub: for Streams, give all nodes the same Client.SelectDB")
-	case !capabilities.Replay && !options.JoinDatabases:
-		capabilities.Database = uint64(options.Client.SelectDB) + 1
-	}
-	if len(options.Client.InitAddress) == 0 {
-		return nil, errors.New("broadcast: RedisOptions.Client.InitAddress is empty: it needs at least one address of a server")
-	}
-	if err := checkNoCredentials(options.Client); err != nil {
+// start connects to Redis, and passes the connection to build. If Redis is slow, or is down with StartWithoutRedis set,
+// start returns a connectingTransport, which keeps trying in the background.
+func start(options Options, can Capabilities, build func(*baseTransport) (Transport, error)) (Transport, error) {
+	if err := options.check(can); err != nil {
 		return nil, err
 	}
-	t := &connectingTransport{capabilities: capabilities, connected: make(chan struct{}), failed: make(chan struct{}), fatal: make(chan error, 1)}
+	if options.Client.Sentinel.MasterSet == "" {
+		can.Address = options.Client.InitAddress[0]
+	}
+	if !can.Replay && !options.JoinDatabases {
+		can.Database = uint64(options.Client.SelectDB) + 1
+	}
+	t := &connectingTransport{
+		capabilities: can,
+		connected:    make(chan struct{}),
+		failed:       make(chan struct{}),
+		fatal:        make(chan error, 1),
+	}
 	t.ctx, t.stop = context.WithCancel(context.Background())
-	t.running.Go(func() {
-		t.run(!options.StartWithoutRedis, func() (Transport, error) {
-			r, err := newBaseTransport(t.ctx, options)
-			if err != nil {
-				return nil, err
-			}
-			r.capabilities = capabilities
-			return over(r)
-		})
-	})
-	var patience <-chan time.Time
+	connect := func() (Transport, error) {
+		base, err := newBaseTransport(t.ctx, options)
+		if err != nil {
+			return nil, err
+		}
+		base.capabilities = can
+		return build(base)
+	}
+	t.running.Go(func() { t.run(!options.StartWithoutRedis, connect) })
+
+	var timeout <-chan time.Time
 	if options.StartWithoutRedis {
-		patience = time.After(firstAttempt)
+		timeout = time.After(firstAttempt)
 	} else if options.Client.Dialer.Timeout == 0 {
-		patience = time.After(startWait)
+		timeout = time.After(startWait)
 	}
 	select {
 	case <-t.connected:
 		t.stop()
 		return t.transport, nil
 	case <-t.failed:
-	case <-patience:
+	case <-timeout:
 	}
 	select {
 	case err := <-t.fatal:
@@ -68,6 +67,19 @@ func start(options Options, capabilities Capabilities, over func(*baseTransport)
 	default:
 		return t, nil
 	}
+}
+
+// check returns an error if the options do not suit a transport with these capabilities.
+func (o Options) check(can Capabilities) error {
+	if can.Replay && o.JoinDatabases {
+		return errors.New("broadcast: RedisOptions.JoinDatabases is for Pub/Sub: " +
+			"for Streams, give all nodes the same Client.SelectDB")
+	}
+	if len(o.Client.InitAddress) == 0 {
+		return errors.New("broadcast: RedisOptions.Client.InitAddress is empty: " +
+			"it needs at least one address of a server")
+	}
+	return checkNoCredentials(o.Client)
 }
 
 // connectingTransport is a placeholder for a Redis transport that has not connected yet. Until then, messages wait in

@@ -57,47 +57,61 @@ type streamsTransport struct {
 	roundBegan     time.Time    // when the last round of reading all streams began
 	server         *redisServer // the server of the last read, to detect a failover
 	interrupted    bool         // a change of the listeners has canceled the last read
-	catchUpEntries int          // how many entries of the last catch-up read would fit catchUpBytes; 0 outside a catch-up
+	catchUpEntries int          // how many entries like the last ones fit catchUpBytes; 0 outside a catch-up
 	catchUpTopics  int          // how many lagging topics may share a transaction; 1 after a failed read
 }
 
 // NewStreams returns the transport of broadcast.NewRedisStreams.
 func NewStreams(options StreamsOptions) (Transport, error) {
+	const field = "broadcast: RedisStreamsOptions."
 	if err := cmp.Or(
-		plumbing.Default("broadcast: RedisStreamsOptions.MaxLength", &options.MaxLength, 10000, minStreamLength),
-		plumbing.Default("broadcast: RedisStreamsOptions.MaxBytes", &options.MaxBytes, defaultStreamBytes, minStreamBytes),
-		plumbing.Default("broadcast: RedisStreamsOptions.MaxAge", &options.MaxAge, 24*time.Hour, minStreamAge),
+		plumbing.Default(field+"MaxLength", &options.MaxLength, 10000, minStreamLength),
+		plumbing.Default(field+"MaxBytes", &options.MaxBytes, defaultStreamBytes, minStreamBytes),
+		plumbing.Default(field+"MaxAge", &options.MaxAge, 24*time.Hour, minStreamAge),
 	); err != nil {
 		return nil, err
 	}
-	return start(options.Options, Capabilities{Replay: true, Signals: true}, func(r *baseTransport) (Transport, error) {
-		if !strings.Contains(r.prefix, "{") {
-			r.prefix = "{" + r.prefix + "}"
-		}
-		t := &streamsTransport{
-			baseTransport: r, slot: tracking.Slot(r.prefix), options: options, silence: streamSilence,
-			listeners: make(map[*streamListener]struct{}), retained: make(map[string]*retention),
-		}
-		t.options.Client = rueidis.ClientOption{} // fmt bypasses Format for a transport in an unexported field
-		t.batch.Store(streamBatch)
-		t.catchUpTopics = streamBatch
-		t.client = slotClient{r.router, t.slot}
-		// Ignore the error: if the slot has no owner yet, Listen retries until it has one.
-		t.server, _ = r.router.owner(t.slot)
-		// With EnableRedirect, a Valkey replica redirects commands to its primary. Use a rueidis client, which follows
-		// those redirects.
-		if options.Client.Standalone.EnableRedirect {
-			client, err := conn.NewClient(r.router.option)
-			if err != nil {
-				r.router.close()
-				err = r.secrets.Redact(redisError(err))
-				return nil, fmt.Errorf("broadcast: connect to Redis at %s: %w", options.Client.InitAddress[0], err)
-			}
-			t.client = client
-			r.running.Go(func() { <-r.ctx.Done(); client.Close() })
-		}
-		return t, nil
+	can := Capabilities{Replay: true, Signals: true}
+	return start(options.Options, can, func(base *baseTransport) (Transport, error) {
+		return newStreams(base, options)
 	})
+}
+
+// newStreams builds the transport on a connection. It closes the connection if it fails.
+func newStreams(base *baseTransport, options StreamsOptions) (Transport, error) {
+	if !strings.Contains(base.prefix, "{") {
+		base.prefix = "{" + base.prefix + "}"
+	}
+	t := &streamsTransport{
+		baseTransport: base,
+		slot:          tracking.Slot(base.prefix),
+		options:       options,
+		silence:       streamSilence,
+		listeners:     make(map[*streamListener]struct{}),
+		retained:      make(map[string]*retention),
+		catchUpTopics: streamBatch,
+	}
+	t.options.Client = rueidis.ClientOption{} // fmt bypasses Format for a transport in an unexported field
+	t.batch.Store(streamBatch)
+	t.client = slotClient{base.router, t.slot}
+	// Ignore the error: if the slot has no owner yet, Listen retries until it has one.
+	t.server, _ = base.router.owner(t.slot)
+	// With EnableRedirect, a Valkey replica redirects commands to its primary. Use a rueidis client, which follows
+	// those redirects.
+	if options.Client.Standalone.EnableRedirect {
+		client, err := conn.NewClient(base.router.option)
+		if err != nil {
+			base.router.close()
+			err = base.secrets.Redact(redisError(err))
+			return nil, fmt.Errorf("broadcast: connect to Redis at %s: %w", options.Client.InitAddress[0], err)
+		}
+		t.client = client
+		base.running.Go(func() {
+			<-base.ctx.Done()
+			client.Close()
+		})
+	}
+	return t, nil
 }
 
 func (t *streamsTransport) dataKey(topic string) string { return t.prefix + "stream:" + topic }
@@ -120,7 +134,8 @@ func (t *streamsTransport) Send(ctx context.Context, frame Frame) (err error) {
 	var command rueidis.Completed
 	switch {
 	case excess == 0:
-		command = add.Maxlen().Almost().Threshold(strconv.FormatInt(length, 10)).Id("*").FieldValue().FieldValue(streamField, data).Build()
+		maxLen := strconv.FormatInt(length, 10)
+		command = add.Maxlen().Almost().Threshold(maxLen).Id("*").FieldValue().FieldValue(streamField, data).Build()
 	case frame.Control:
 		command = add.Minid().Exact().Threshold(from).Id("*").FieldValue().FieldValue(streamField, data).Build()
 	default:
@@ -174,7 +189,8 @@ func (t *streamsTransport) renew(ctx context.Context, topic string, kept *retent
 	for _, key := range []string{t.dataKey(topic), t.controlKey(topic)} {
 		// Ignore a temporary failure, because the next renewal comes long before the TTL ends. If the ACL denies
 		// PEXPIRE, the streams never expire.
-		err := redisError(t.client.Do(ctx, t.client.B().Pexpire().Key(key).Milliseconds(life.Milliseconds()).Build()).Error())
+		expire := t.client.B().Pexpire().Key(key).Milliseconds(life.Milliseconds()).Build()
+		err := redisError(t.client.Do(ctx, expire).Error())
 		if errors.Is(err, buserr.ErrRejected) {
 			t.noPEXPIRE.Store(true)
 			return
@@ -187,7 +203,11 @@ func (t *streamsTransport) renew(ctx context.Context, topic string, kept *retent
 func (t *streamsTransport) Listen(ctx context.Context, topic string, receiver Receiver) (_ Listener, err error) {
 	defer t.redact(&err)
 	l := &streamListener{
-		transport: t, data: t.dataKey(topic), control: t.controlKey(topic), receiver: receiver, retention: t.retention(topic),
+		transport: t,
+		data:      t.dataKey(topic),
+		control:   t.controlKey(topic),
+		receiver:  receiver,
+		retention: t.retention(topic),
 	}
 	err = plumbing.Retry(ctx, func() error {
 		if t.ctx.Err() != nil {

@@ -77,7 +77,8 @@ func (t *streamsTransport) readTogether(lagging, current []*streamListener, stal
 		// Count the two repeated frames too, because they show the size of an idle topic's frames.
 		frames += len(data) + 2
 		bytes += sizeOf(data) + info.repeats
-		l.takeVerified(from[i], countedRead{info: info, data: data, control: entries[l.control], full: len(data) >= count})
+		read := countedRead{info: info, data: data, control: entries[l.control], full: len(data) >= count}
+		l.takeVerified(from[i], read)
 	}
 	t.catchUpEntries = int(catchUpBytes * int64(frames) / int64(max(bytes, frames, 1)))
 	for i, l := range current {

@@ -112,7 +112,8 @@ func (l *streamListener) takeFence(from streamCursor, read countedRead) bool {
 	// The reading goroutine has delivered entries meanwhile, without checking the stream's counters. The fence succeeds
 	// only if both reads returned the same entries, and the counters show that none is missing.
 	both := min(len(l.duringFence), len(read.data))
-	same := slices.EqualFunc(read.data[:both], l.duringFence[:both], func(entry rueidis.XRangeSlice, id string) bool { return entry.ID == id })
+	hasID := func(entry rueidis.XRangeSlice, id string) bool { return entry.ID == id }
+	same := slices.EqualFunc(read.data[:both], l.duringFence[:both], hasID)
 	if !same || !read.continues(from) {
 		l.verify = true
 		return false

@@ -71,7 +71,8 @@ func (l *streamListener) takeTail(from streamCursor, data, control []rueidis.XRa
 	case doubtful:
 		l.verify = true
 	case l.gaps == from.gaps: // after a gap during the read, the entries may be from a replaced stream
-		l.deliver(slices.DeleteFunc(data, func(entry rueidis.XRangeSlice) bool { return compareIDs(entry.ID, l.position) <= 0 }), control)
+		delivered := func(entry rueidis.XRangeSlice) bool { return compareIDs(entry.ID, l.position) <= 0 }
+		l.deliver(slices.DeleteFunc(data, delivered), control)
 	}
 }
 

@@ -64,8 +64,8 @@ func (t *streamsTransport) read(ctx context.Context, listeners []*streamListener
 		return errReplaced
 	}
 	refused := func(l *streamListener) bool { return !l.refused.IsZero() }
-	due := lists.Filter(listeners, func(l *streamListener) bool { return refused(l) && time.Since(l.refused) >= streamBlock })
-	if err := t.readEach(due); err != nil {
+	retryDue := func(l *streamListener) bool { return refused(l) && time.Since(l.refused) >= streamBlock }
+	if err := t.readEach(lists.Filter(listeners, retryDue)); err != nil {
 		return err
 	}
 	listeners = slices.DeleteFunc(slices.Clone(listeners), refused)
@@ -213,7 +213,8 @@ func (t *streamsTransport) transact(
 	defer cancel()
 	began, b, batch := time.Now(), t.client.B, t.batch.Load()
 	read := b().Xread().Count(int64(count)).Streams().Key(keys...).Id(positions...).Build()
-	commands := slices.Concat([]rueidis.Completed{b().Multi().Build()}, describe, []rueidis.Completed{read, b().Exec().Build()})
+	multi, exec := b().Multi().Build(), b().Exec().Build()
+	commands := slices.Concat([]rueidis.Completed{multi}, describe, []rueidis.Completed{read, exec})
 	answers := t.client.DoMulti(ctx, commands...)
 	results, err := answers[len(answers)-1].ToArray()
 	if errors.Is(err, context.DeadlineExceeded) {

@@ -93,7 +93,7 @@ func (r *retention) noteLocked(id string, size int) {
 		}
 	}
 	n := len(r.parts)
-	if n == 0 || r.parts[n-1].bytes >= r.maxBytes/retentionParts || elapsed(r.parts[n-1].first, id) >= r.maxAge/retentionParts {
+	if n == 0 || r.isComplete(r.parts[n-1], id) {
 		r.parts = append(r.parts, part{first: id})
 		n++
 	}
@@ -102,6 +102,11 @@ func (r *retention) noteLocked(id string, size int) {
 	newest.bytes += int64(size + entryOverhead)
 	r.bytes += int64(size + entryOverhead)
 	r.last, r.seen = id, time.Now()
+}
+
+// isComplete reports whether a part is too large or too old to take the entry id.
+func (r *retention) isComplete(p part, id string) bool {
+	return p.bytes >= r.maxBytes/retentionParts || elapsed(p.first, id) >= r.maxAge/retentionParts
 }
 
 // restartLocked forgets all recorded entries. It is called when entry IDs go backwards, which means that the stream was
