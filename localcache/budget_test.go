@@ -19,7 +19,7 @@ func liveHeap() int64 {
 
 func randomKey() Key { return Key{hi: rand.Uint64(), lo: rand.Uint64()} }
 
-// write fills new keys with values of one size until the cache has been filled three times. It keeps pace with ristretto.
+// write fills three budgets' worth of new keys with values of one size. It keeps pace with ristretto.
 func write(v *View[[]byte], s *Shard, size int) {
 	each := v.cost(int64(size)) + storeEntryBytes
 	for i := range 3 * v.cache.maxBytes / each {
@@ -34,8 +34,8 @@ func write(v *View[[]byte], s *Shard, size int) {
 	v.cache.Wait()
 }
 
-// TestBudget holds the package's constants to what the process needs. The tables of the store double at different
-// numbers of entries, so several budgets are tried.
+// TestBudget compares the package's size constants with the live heap. ristretto's tables double at different numbers
+// of entries, so the test tries several budgets.
 func TestBudget(t *testing.T) {
 	budgets := []int64{1 << 20, 2 << 20, 3 << 20, 8 << 20}
 	if raceDetector || testing.Short() {
@@ -50,7 +50,8 @@ func TestBudget(t *testing.T) {
 				write(v, s, size)
 				live := float64(liveHeap()-before) / float64(maxBytes)
 				stats := c.Stats()
-				t.Logf("%d items, heap %.2f, booked %.2f of MaxBytes", stats.Items, live, float64(stats.Bytes)/float64(maxBytes))
+				t.Logf("%d items, heap %.2f, booked %.2f of MaxBytes",
+					stats.Items, live, float64(stats.Bytes)/float64(maxBytes))
 				if live > 1.25 {
 					t.Errorf("live heap is %.2f of MaxBytes", live)
 				}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// A fill goes through these moments. Whatever makes it worthless may happen at any of them.
+// A moment is a stage of a fill. An invalidation or a new epoch may arrive at any of them.
 type moment int
 
 const (
@@ -22,7 +22,9 @@ func (m moment) String() string {
 }
 
 // fillWith fills k and lets event happen at the given moment.
-func fillWith(t *testing.T, v *View[string], s *Shard, b *breakpoints, k Key, value string, at moment, event func()) (result FillResult) {
+func fillWith(
+	t *testing.T, v *View[string], s *Shard, b *breakpoints, k Key, value string, at moment, event func(),
+) (result FillResult) {
 	t.Helper()
 	happen := func(m moment) {
 		if m == at {
@@ -50,8 +52,8 @@ func fillWith(t *testing.T, v *View[string], s *Shard, b *breakpoints, k Key, va
 	return result
 }
 
-// TestFillAgainstInvalidation is the promise that no read that begins after an invalidation has returned sees what was
-// fetched before it, with the race forced at each moment, over an empty place and over an older entry.
+// A read that begins after an invalidation never sees a value that was fetched before it. The test forces the race at
+// each moment of a fill, with and without an older entry.
 func TestFillAgainstInvalidation(t *testing.T) {
 	for _, over := range []string{"", "an older entry"} {
 		for at := range moments {
@@ -78,7 +80,7 @@ func TestFillAgainstInvalidation(t *testing.T) {
 				if (at == beforeFill || at == duringFill) && result != FillInvalidated {
 					t.Errorf("Fill: %v", result)
 				}
-				// Whatever is left in the store is not in the way of the next fill.
+				// Leftovers in ristretto do not block the next fill.
 				mustFill(t, v, k, v.Token(k, s), "new", Never, 0)
 				c.Wait()
 				if got, r := v.Get(k, Now(), 0); r != Hit || *got != "new" {
@@ -90,7 +92,7 @@ func TestFillAgainstInvalidation(t *testing.T) {
 	}
 }
 
-// TestFillAgainstEpochs is the same for the end of an epoch: a flush, a lost link, a shard that is gone.
+// The end of an epoch has the effect of an invalidation: after a flush, a disconnect, or the close of the shard.
 func TestFillAgainstEpochs(t *testing.T) {
 	events := map[string]func(*Shard){
 		"flush":   func(s *Shard) { s.Renew(Now()) },
@@ -123,7 +125,7 @@ func TestFillAgainstEpochs(t *testing.T) {
 	}
 }
 
-// TestFillAgainstFreeze: from Freeze on nothing is filled, but what was on its way is as good as what is there.
+// Freeze refuses later fills. A fill that has passed its check is served like a resident entry.
 func TestFillAgainstFreeze(t *testing.T) {
 	for at := range moments {
 		t.Run(at.String(), func(t *testing.T) {
@@ -147,7 +149,7 @@ func TestFillAgainstFreeze(t *testing.T) {
 	}
 }
 
-// Two fills race. The later one wins, and one that an invalidation has made worthless never does.
+// Two fills race. The later one wins, unless its token was invalidated.
 func TestTwoFills(t *testing.T) {
 	for _, invalidated := range []bool{false, true} {
 		for _, oldFirst := range []bool{false, true} {
@@ -179,7 +181,7 @@ func TestTwoFills(t *testing.T) {
 	}
 }
 
-// A read that began before an invalidation may return the entry, and leaves nothing behind that serves it to a later one.
+// A read that began before an invalidation may return the entry. A later read must not.
 func TestReadDuringInvalidation(t *testing.T) {
 	c, s, b := openWithBreakpoints(t)
 	v := NewView[string](c, "v")
@@ -215,8 +217,8 @@ func TestTwoInvalidations(t *testing.T) {
 	checkBooks(t, c)
 }
 
-// The as-of instant by which a read is judged is taken before the look-up. One that is confirmed in between vouches for
-// invalidations that the look-up may have been too early to see: the reader would serve, as fresh, what was overwritten.
+// A read loads the watermark before the lookup. A later watermark could cover an invalidation that the lookup missed,
+// and the reader would serve an overwritten value as fresh.
 func TestAsOfIsTakenBeforeTheLookUp(t *testing.T) {
 	c, _ := open(t, Options{})
 	s := c.NewShard()
@@ -236,8 +238,8 @@ func TestAsOfIsTakenBeforeTheLookUp(t *testing.T) {
 	}
 }
 
-// The epoch and the as-of instant that a read is judged by belong together: an old entry must not be vouched for by the
-// as-of instant of the link that came after the one that lost its invalidation.
+// A read takes the epoch and the watermark from one table. A new connection's watermark must not cover an old entry,
+// whose invalidation may have been lost.
 func TestRenewDuringRead(t *testing.T) {
 	c, _ := open(t, Options{})
 	s := c.NewShard()
@@ -307,7 +309,7 @@ func TestAddressCollisionBetweenTypes(t *testing.T) {
 	}
 }
 
-// Each fill that returns is what readers get from then on.
+// Readers get a fill's value as soon as the fill has returned.
 func TestNoWayBackToAnEarlierFill(t *testing.T) {
 	c, s := open(t, Options{})
 	v := NewView[string](c, "v")
@@ -321,7 +323,7 @@ func TestNoWayBackToAnEarlierFill(t *testing.T) {
 	checkBooks(t, c)
 }
 
-// What is filled to be read much later stays while other keys are written, whose stripes it shares.
+// An unread entry stays while other keys of its stripe are invalidated.
 func TestInvalidationsOfOtherKeysTakeNothing(t *testing.T) {
 	c, s := open(t, Options{MaxBytes: smallestBudget}) // with few stripes
 	v := NewView[string](c, "v")

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// lost returns a view that had "value" under k when the link of its shard was lost.
+// lost returns a view that had "value" under k when its shard lost the tracking connection.
 func lost(t *testing.T) (c *Cache, v *View[string], s *Shard, k Key) {
 	t.Helper()
 	c, s = open(t, Options{})
@@ -25,7 +25,7 @@ func mustMiss(t *testing.T, v *View[string], k Key) {
 	}
 }
 
-// Without a link nothing is served or filled. If nothing was missed, all goes on as before.
+// A held shard neither serves nor fills. After Resume, its entries are served again.
 func TestResume(t *testing.T) {
 	for name, pause := range map[string]func(*Shard){"Hold": (*Shard).Hold, "Freeze": (*Shard).Freeze} {
 		t.Run(name, func(t *testing.T) {
@@ -72,7 +72,7 @@ func kept(s *Shard) int {
 	return entries
 }
 
-// What was missed may be anything. So nothing is served that was there, and each entry stays until it is read again or forgotten.
+// Restart serves no earlier entry. Each one stays until it is fetched again or forgotten.
 func TestRestart(t *testing.T) {
 	c, v, s, k := lost(t)
 	epoch := s.Restart(Now())
@@ -102,7 +102,7 @@ func TestRestart(t *testing.T) {
 	checkBooks(t, c)
 }
 
-// Readers who are content with the time before the loss get what is kept.
+// GetKept serves kept entries to readers that accept the watermark from before the disconnect.
 func TestGetKept(t *testing.T) {
 	c, v, s, k := lost(t)
 	before := s.AsOf()
@@ -130,7 +130,7 @@ func TestGetKept(t *testing.T) {
 	checkBooks(t, c)
 }
 
-// What a doubtful link has left is read again, and not served.
+// After Doubt, the entries are fetched again, but never served.
 func TestDoubt(t *testing.T) {
 	_, v, s, k := lost(t)
 	s.Restart(Now())
@@ -157,7 +157,7 @@ func TestForget(t *testing.T) {
 	checkBooks(t, c)
 }
 
-// Whatever ends an epoch also ends what a lost link has left.
+// Renew, Flush and Suspend discard the kept entries.
 func TestLossEnds(t *testing.T) {
 	for name, end := range map[string]func(*Shard){
 		"flush":            (*Shard).Flush,
@@ -190,7 +190,7 @@ func TestLossEnds(t *testing.T) {
 	}
 }
 
-// A second loss leaves what was not read again to the next link. Only what the last link covered can resume.
+// After a second disconnect, the entries that were not fetched again are still kept. Only the last epoch can resume.
 func TestLostTwice(t *testing.T) {
 	_, v, s, k := lost(t)
 	s.Restart(Now())
@@ -212,7 +212,7 @@ func TestLostTwice(t *testing.T) {
 	}
 }
 
-// Whatever happens to the key between the question and its answer wins.
+// A change of the key between Reread and Fill invalidates the token.
 func TestRereadAgainst(t *testing.T) {
 	for name, event := range map[string]func(v *View[string], s *Shard, k Key){
 		"push":   func(v *View[string], _ *Shard, k Key) { v.Invalidate(k, Tracking) },
@@ -235,7 +235,8 @@ func TestRereadAgainst(t *testing.T) {
 	}
 }
 
-// Somebody may have read something newer just before the next link, which has yet to tell of that. No later reader gets what is older.
+// A reader may have fetched a newer value just before the reconnect, and its invalidation may still be on its way.
+// Later readers must not get the older, kept value.
 func TestKeptIsOvertaken(t *testing.T) {
 	for name, read := range map[string]func(v *View[string], s *Shard, k Key){
 		"without a link": func(v *View[string], s *Shard, k Key) {
@@ -265,7 +266,7 @@ func TestKeptIsOvertaken(t *testing.T) {
 	}
 }
 
-// What was read again and again comes before what was read once.
+// Kept lists frequently read keys first.
 func TestKeptIsInTheOrderOfReads(t *testing.T) {
 	c, s := open(t, Options{})
 	v := NewView[string](c, "v")

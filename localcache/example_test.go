@@ -7,8 +7,8 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A read-through of a value that somebody else changes: what was fetched before the change was announced is never served
-// after it, not even when the fetch takes so long that the announcement overtakes it.
+// A value that was fetched before an invalidation is never served after it. That holds even if the invalidation
+// overtakes a slow fetch.
 func Example() {
 	cache, err := localcache.New(localcache.Options{MaxBytes: 16 << 20})
 	if err != nil {
@@ -17,7 +17,7 @@ func Example() {
 	defer cache.Close()
 	users := localcache.NewView[string](cache, "users")
 	server := cache.NewShard()
-	server.Renew(localcache.Now()) // the link that announces changes is up
+	server.Renew(localcache.Now()) // the tracking connection is live
 
 	database := map[string]string{"42": "Ada"}
 	key := users.Key("42")
@@ -43,7 +43,7 @@ func Example() {
 	get()
 	get()
 
-	server.Suspend() // the link is lost, and with it the certainty
+	server.Suspend() // the connection is lost, so invalidations may be missed
 	get()
 	// Output:
 	// miss: Ada filled
@@ -55,8 +55,8 @@ func Example() {
 	// miss: Grace epoch
 }
 
-// A reader decides how old a value it accepts. What is too old for one is a hit for another, and becomes one for all when
-// the server is known to have announced everything up to now.
+// Each reader chooses the staleness that it accepts. A value can be stale for one reader and a hit for another. Confirm
+// advances the watermark, and makes the value a hit for both.
 func ExampleView_Get() {
 	cache, err := localcache.New(localcache.Options{})
 	if err != nil {
@@ -71,7 +71,7 @@ func ExampleView_Get() {
 	key := prices.Key("gold")
 	prices.Fill(key, prices.Token(key, server), 1917.5, localcache.Never, 0)
 
-	now := start.Add(10 * time.Second) // and nothing has been heard of the server since
+	now := start.Add(10 * time.Second) // the watermark has not advanced since the start
 	_, patient := prices.Get(key, now, now.Add(-time.Minute))
 	_, strict := prices.Get(key, now, now.Add(-time.Second))
 	server.Confirm(now)

@@ -2,7 +2,7 @@ package localcache
 
 import "testing"
 
-// A value is carried to a later fill only if no invalidation lies between the two tokens, and not across epochs.
+// Carry returns a value only if neither an invalidation nor a new epoch lies between the two tokens.
 func TestCarry(t *testing.T) {
 	c, err := New(Options{})
 	if err != nil {
@@ -31,7 +31,7 @@ func TestCarry(t *testing.T) {
 	if view.Carry(view.Key("another"), token) != nil {
 		t.Error("another key's value is carried")
 	}
-	// What is carried while an invalidation is under way is worthless when that is over.
+	// An invalidation in progress cancels the fill of a carried value.
 	b := &breakpoints{set: map[Key]*breakpoint{}}
 	c.beforeLock = b.before
 	finish := b.run(k, func() { view.Invalidate(k, Tracking) })

@@ -21,8 +21,7 @@ func open(t testing.TB, o Options) (*Cache, *Shard) {
 	return c, s
 }
 
-// bubble runs a test on a fake clock. Where dead entries are looked at, that keeps the cache from sweeping them on a slow
-// machine.
+// bubble runs a test in virtual time, so that a slow machine does not sweep dead entries before the test sees them.
 func bubble(t *testing.T, f func(*testing.T)) { virtualtime.Test(t, f) }
 
 func mustFill[V any](t testing.TB, v *View[V], k Key, token Token, value V, deadline Instant, cost int64) {
@@ -38,7 +37,8 @@ func sweep(c *Cache) {
 	c.Wait()
 }
 
-// checkBooks compares the statistics with each other, and the index with the window and with ristretto. Nothing else may use the cache.
+// checkBooks compares the statistics with each other, and the index with the window and with ristretto. No other
+// goroutine may use the cache meanwhile.
 func checkBooks(t testing.TB, c *Cache) {
 	t.Helper()
 	c.Wait()
@@ -74,7 +74,8 @@ func auditBooks(c *Cache) string {
 		}
 	}
 	if stats.Items != items || int64(len(held)) != items || inWindow != c.window.entries {
-		return fmt.Sprintf("%d items on the books, %d in the index, %d held; %d in a window of %d", stats.Items, items, len(held), inWindow, c.window.entries)
+		return fmt.Sprintf("%d items on the books, %d in the index, %d held; %d in a window of %d",
+			stats.Items, items, len(held), inWindow, c.window.entries)
 	}
 	if stats.Bytes-c.fixed() != bytes || c.window.bytes+storedBytes != bytes || c.backlog.deletedBytes != 0 {
 		return fmt.Sprintf("%d bytes on the books, %d in the index, %d in the window, %d in ristretto, %d deleted",
@@ -84,7 +85,8 @@ func auditBooks(c *Cache) string {
 	removed := e.Capacity + e.Expired + e.Rejected + e.Flushed + e.Replaced +
 		i.Tracking.Evicted + i.Broadcast.Evicted + i.Local.Evicted
 	if stats.Fills.Accepted != uint64(stats.Items)+removed {
-		return fmt.Sprintf("%d fills, but %d items and %d departures: %+v", stats.Fills.Accepted, stats.Items, removed, stats)
+		return fmt.Sprintf("%d fills, but %d items and %d departures: %+v",
+			stats.Fills.Accepted, stats.Items, removed, stats)
 	}
 	return ""
 }
@@ -111,7 +113,8 @@ func (b *breakpoints) before(k Key) {
 	}
 }
 
-// run starts f, which fills or invalidates k, and returns when f is about to. The function returned lets f go on and waits for it.
+// run starts f, which fills or invalidates k, and returns when f is about to take the lock. finish lets f continue, and
+// waits for it.
 func (b *breakpoints) run(k Key, f func()) (finish func()) {
 	p := &breakpoint{reached: make(chan struct{}), resume: make(chan struct{})}
 	b.mu.Lock()

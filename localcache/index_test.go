@@ -40,7 +40,8 @@ func TestIndex(t *testing.T) {
 	if each := ix.bytes() / int64(len(entries)); each > 24 {
 		t.Errorf("%d bytes for an entry", each)
 	}
-	t.Logf("%d bytes for an entry, %d pages, %.2f full", ix.bytes()/int64(len(entries)), len(ix.pages), float64(n)/float64(len(ix.pages)*pageBuckets*bucketEntries))
+	t.Logf("%d bytes for an entry, %d pages, %.2f full",
+		ix.bytes()/int64(len(entries)), len(ix.pages), float64(n)/float64(len(ix.pages)*pageBuckets*bucketEntries))
 }
 
 // An entry can be in two buckets. Most are in the one where reads look first, also after their pages were split.
@@ -65,7 +66,7 @@ func TestReadsLookInTheRightBucketFirst(t *testing.T) {
 	}
 }
 
-// Where an index cannot grow it names an entry that has to go.
+// An index that cannot grow returns an entry to evict.
 func TestIndexThatIsFull(t *testing.T) {
 	ix := newIndex(directoryShare)
 	for range 10_000 {

@@ -31,7 +31,7 @@ func TestInvalidate(t *testing.T) {
 	checkBooks(t, c)
 }
 
-// What is remembered of one key is not told about another of its group.
+// LastInvalidation does not report the invalidation of another key in the same group.
 func TestLastInvalidationIsOfThatKey(t *testing.T) {
 	c, _ := open(t, Options{})
 	v := NewView[string](c, "v")

@@ -23,8 +23,9 @@ type fetch struct {
 	void  bool // an invalidation or a new epoch has come between
 }
 
-// TestAgainstPlainMap mixes fills, invalidations, flushes, lost links and budget changes. The cache may serve only what the map holds. With a budget
-// that holds everything it must serve all of it. The seed fixes the operations; ristretto runs beside them.
+// TestAgainstPlainMap mixes fills, invalidations, flushes, disconnects and budget changes. The cache may serve only the
+// map's values. If the budget holds them all, it must serve them all. The seed fixes the operations, but not
+// ristretto's timing.
 func TestAgainstPlainMap(t *testing.T) {
 	for seed := range uint64(6) {
 		maxBytes, evicts := int64(smallestBudget), true

@@ -18,7 +18,8 @@ type reader struct {
 const readerCost = 3000
 
 func openReader(t *testing.T) reader {
-	// ristretto drops accesses while its goroutine waits for a processor. With one processor it runs whenever the store yields.
+	// ristretto drops accesses while its goroutine waits for a processor. With one processor, that goroutine runs
+	// whenever the store yields.
 	procs := runtime.GOMAXPROCS(1)
 	t.Cleanup(func() { runtime.GOMAXPROCS(procs) })
 	c, s := open(t, Options{MaxBytes: smallestBudget})
@@ -84,7 +85,8 @@ func TestPopularKeysSurviveScans(t *testing.T) {
 	}
 }
 
-// The popular keys miss once, and the others again and again. Only their hits tell ristretto that the popular ones are worth more.
+// The popular keys miss once, and the others repeatedly. So ristretto prefers the popular keys only if it learns of
+// their hits.
 func TestRistrettoHearsOfHits(t *testing.T) {
 	r := openReader(t)
 	const popular = 50
@@ -100,7 +102,8 @@ func TestRistrettoHearsOfHits(t *testing.T) {
 	}
 }
 
-// Each key is read twice, with more keys in between than the first window holds. Frequency alone does not tell such keys from those that are done.
+// Each key is read twice, with more keys in between than the initial window holds. Frequency alone cannot tell these
+// keys from keys that are never read again.
 func TestWindowGrowsForRecentKeys(t *testing.T) {
 	r := openReader(t)
 	hits := 0
@@ -171,7 +174,7 @@ func TestFloodDoesNotWaitForRistretto(t *testing.T) {
 	checkBooks(t, r.Cache)
 }
 
-// ristretto hears of the old entry's deletion only when the new one is due as well.
+// The old entry's deletion and the new entry reach ristretto in the same run.
 func TestLateDeletionSparesTheNextEntry(t *testing.T) {
 	c, s := open(t, Options{MaxBytes: 8 << 20})
 	v := NewView[int](c, "v")
@@ -194,7 +197,7 @@ func TestLateDeletionSparesTheNextEntry(t *testing.T) {
 	}
 }
 
-// ristretto's counters follow the number of entries that fill the budget, and a cache that is far from full does not pay for them.
+// ristretto's counters are sized for the entries that fill the budget. A nearly empty cache does not allocate them.
 func TestStoreFollowsTheSizeOfValues(t *testing.T) {
 	c, s := open(t, Options{MaxBytes: smallestBudget})
 	v := NewView[[]byte](c, "v")
@@ -204,7 +207,8 @@ func TestStoreFollowsTheSizeOfValues(t *testing.T) {
 	}
 	for _, size := range []int{4000, 32} {
 		write(v, s, size)
-		// ristretto evicts the larger values at random, and the store follows only after as many fills as it has entries.
+		// ristretto evicts the larger values at random. The store is resized only after as many fills as it has
+		// entries.
 		for round := 0; round < 3 && !fits(); round++ {
 			write(v, s, size)
 		}
@@ -239,7 +243,8 @@ func TestWornStoreIsReplacedWithItsPopularKeys(t *testing.T) {
 	checkBooks(t, r.Cache)
 }
 
-// ristretto evicts only when it admits. The entries must give way although no fill follows, and whichever part holds them.
+// ristretto evicts only when it admits. A smaller budget must still evict without a fill, from the window and from
+// ristretto.
 func TestBudgetShrinksAndGrows(t *testing.T) {
 	for name, load := range map[string]func(reader){
 		"popular keys": func(r reader) {

@@ -48,7 +48,7 @@ func TestShard(t *testing.T) {
 	check("renewed after Close", 0, 0, false)
 }
 
-// A closed shard's place goes to a new one, and nothing else does.
+// A new shard reuses the row of a closed shard, but inherits none of its state.
 func TestShardPlaceIsReused(t *testing.T) {
 	c, _ := open(t, Options{})
 	v := NewView[string](c, "v")
@@ -95,7 +95,7 @@ func TestShardsAreIndependent(t *testing.T) {
 	}
 }
 
-// Whatever happens at the same time, epochs are unique, and in the end the state is what the last call left.
+// Concurrent calls never share an epoch, and the last call decides the state.
 func TestShardConcurrently(t *testing.T) {
 	c, s := open(t, Options{})
 	var mu sync.Mutex
@@ -141,8 +141,7 @@ func TestShardConcurrently(t *testing.T) {
 	}
 }
 
-// TestStalenessUnderOutages checks the bound itself: a read that is content with what was true at notBefore never gets
-// what had been overwritten by then, while the link that announces the writes freezes and comes back.
+// A read never gets a value that was overwritten before its notBefore, while the shard freezes and recovers.
 func TestStalenessUnderOutages(t *testing.T) {
 	c, _ := open(t, Options{})
 	s := c.NewShard()
@@ -198,7 +197,7 @@ func TestStalenessUnderOutages(t *testing.T) {
 	checkBooks(t, c)
 }
 
-// TestTokenOfAnEarlierTimeWithoutAnEpoch: in between there was a link, whose as-of vouches for nothing that came before it.
+// A token from one outage is not current in the next, because an epoch lay between the two.
 func TestTokenOfAnEarlierTimeWithoutAnEpoch(t *testing.T) {
 	c, s := open(t, Options{})
 	v := NewView[string](c, "v")
@@ -217,7 +216,8 @@ func TestTokenOfAnEarlierTimeWithoutAnEpoch(t *testing.T) {
 
 // A reader must not join a fetch from before a flush, whether or not the link is down.
 func TestFlushEndsTokensWithoutAnEpoch(t *testing.T) {
-	for name, stop := range map[string]func(*Shard){"suspended": (*Shard).Suspend, "frozen": (*Shard).Freeze, "held": (*Shard).Hold} {
+	stops := map[string]func(*Shard){"suspended": (*Shard).Suspend, "frozen": (*Shard).Freeze, "held": (*Shard).Hold}
+	for name, stop := range stops {
 		c, s := open(t, Options{})
 		stop(s)
 		v := NewView[string](c, "v")

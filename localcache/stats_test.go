@@ -41,12 +41,18 @@ func TestStatsAddUp(t *testing.T) {
 	}
 	wg.Wait()
 	fills := c.Stats().Fills
-	if got := [...]uint64{fills.Accepted, fills.Invalidated, fills.Epoch, fills.Capacity, fills.Closed}; got != [...]uint64{
-		results[Filled].Load(), results[FillInvalidated].Load(), results[FillEpoch].Load(), results[FillCapacity].Load(), 0} {
-		t.Errorf("%+v", fills)
+	wantFills := FillStats{
+		Accepted:    results[Filled].Load(),
+		Invalidated: results[FillInvalidated].Load(),
+		Epoch:       results[FillEpoch].Load(),
+		Capacity:    results[FillCapacity].Load(),
 	}
-	if got, want := v.Lookups(), (Lookups{Hits: found[Hit].Load(), Misses: found[Miss].Load(), Stale: found[Stale].Load()}); got != want {
-		t.Errorf("%+v, want %+v", got, want)
+	if fills != wantFills {
+		t.Errorf("Stats().Fills = %+v, want %+v", fills, wantFills)
+	}
+	wantLookups := Lookups{Hits: found[Hit].Load(), Misses: found[Miss].Load(), Stale: found[Stale].Load()}
+	if got := v.Lookups(); got != wantLookups {
+		t.Errorf("Lookups() = %+v, want %+v", got, wantLookups)
 	}
 	sweep(c)
 	checkBooks(t, c)

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// A model is a way to keep the cache coherent: the package's own, or one that lacks a precaution. Keys are small numbers and values are versions.
+// A model is a way to keep the cache coherent: the package's own, or one that lacks a precaution. Keys are small
+// numbers, and values are versions.
 type model interface {
 	token(k int) Token
 	fill(k int, token Token, version uint64)
@@ -81,9 +82,9 @@ func (m emptying) flush() {
 	}
 }
 
-// stress runs readers, invalidators and a flusher against a source whose values are versions. It counts the reads that
-// returned a version older than the last invalidation of the key, or flush, that had returned before the read began, and
-// the reads that hit. It ends after the given number of reads, or at the first stale one if that is what is looked for.
+// stress runs readers, invalidators and a flusher against a source whose values are versions. It counts the hits and
+// the stale reads. A read is stale if its version is older than an invalidation or a flush that had returned before the
+// read began. stress ends after the given number of reads, or with untilStale at the first stale read.
 func stress(m model, reads int64, untilStale bool) (stale, hits int64) {
 	var source, floor [modelKeys]atomic.Uint64
 	raise := func(k int, version uint64) {
@@ -163,7 +164,7 @@ func TestStress(t *testing.T) {
 	checkBooks(t, c)
 }
 
-// The stress test finds what is missing.
+// The stress test fails for each model that lacks a precaution.
 func TestStressFindsRejectedPatterns(t *testing.T) {
 	for name, broken := range map[string]func(*sound) model{
 		"token when the value is there": func(m *sound) model { return lateToken{m} },

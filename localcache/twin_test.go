@@ -14,7 +14,9 @@ func TestTwinsShareTheFateOfTheirOriginals(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cache.Close()
-	originals, twins, shard := localcache.NewView[int](cache, "originals"), localcache.NewTwinView[int](cache, "twins"), cache.NewShard()
+	originals := localcache.NewView[int](cache, "originals")
+	twins := localcache.NewTwinView[int](cache, "twins")
+	shard := cache.NewShard()
 	shard.Renew(localcache.Now())
 	read := func(name string, i int) (hit bool) {
 		k := originals.Key(name + strconv.Itoa(i))

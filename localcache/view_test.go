@@ -51,7 +51,8 @@ func TestStrings(t *testing.T) {
 		want  string
 	}{
 		{Hit, "hit"}, {Miss, "miss"}, {Stale, "stale"},
-		{Filled, "filled"}, {FillInvalidated, "invalidated"}, {FillEpoch, "epoch"}, {FillCapacity, "capacity"}, {FillClosed, "closed"},
+		{Filled, "filled"}, {FillInvalidated, "invalidated"}, {FillEpoch, "epoch"},
+		{FillCapacity, "capacity"}, {FillClosed, "closed"},
 		{Tracking, "tracking"}, {Broadcast, "broadcast"}, {Local, "local"},
 		{Servable, "servable"}, {Expired, "expired"}, {EpochOver, "epoch over"}, {Invalidated, "invalidated"},
 	} {
@@ -61,7 +62,7 @@ func TestStrings(t *testing.T) {
 	}
 }
 
-// A view that is closed gives back what it held, while the others go on.
+// A closed view releases its memory, and the other views keep working.
 func TestViewClose(t *testing.T) {
 	c, s := open(t, Options{})
 	other := NewView[string](c, "other")
