@@ -55,7 +55,7 @@ var program = sync.OnceValues(func() (_ string, err error) {
 	}
 	path := filepath.Join(programFolder, "live")
 	command := exec.Command("go", "build", "-o", path, "./live")
-	command.Dir = filepath.Join("..", "..")
+	command.Dir = filepath.Join("..", "..", "examples")
 	if output, err := command.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build examples/live: %w\n%s", err, output)
 	}

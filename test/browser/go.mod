@@ -1,4 +1,4 @@
-module github.com/go-nearcache/nearcache/examples/live/browser
+module github.com/go-nearcache/nearcache/test/browser
 
 go 1.26.0
 
@@ -14,4 +14,4 @@ require (
 	github.com/go-nearcache/nearcache v0.0.0-20270101225301-25f15bbc66d7
 )
 
-replace github.com/go-nearcache/nearcache => ../../..
+replace github.com/go-nearcache/nearcache => ../..
