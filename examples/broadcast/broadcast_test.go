@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/go-nearcache/nearcache/examples/fixtures/transports"
 	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 )
 
@@ -21,17 +20,9 @@ func TestEachTransport(t *testing.T) {
 
 func testTransport(t *testing.T, name string) {
 	t.Parallel()
-	system, err := transports.Open(t.Context(), name, transports.Brokers{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := system.Close(); err != nil {
-			t.Error(err)
-		}
-	}()
+	address := startBroker(t, name)
 	var output bytes.Buffer
-	if err := run(t.Context(), &output, name, system.Address, 3, 10); err != nil {
+	if err := run(t.Context(), &output, name, address, 3, 10); err != nil {
 		t.Fatalf("run: %v\n%s", err, output.String())
 	}
 	t.Log(output.String())
