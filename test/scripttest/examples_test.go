@@ -16,9 +16,9 @@ var (
 	// unpublished matches an import that a user's module cannot or should not have.
 	unpublished = regexp.MustCompile(`^"github.com/go-nearcache/nearcache/(examples|test|bench|(.+/)?internal)[/"]`)
 
-	// notForCopying matches the demonstrations, the fixtures, and the packages that the reference does not show.
+	// notForCopying matches the demonstrations, their data, and the packages that the reference does not show.
 	notForCopying = regexp.MustCompile(
-		`^(examples/(quickstart|live|data|fixtures)|test|bench|\..+|(.+/)?(internal|testdata))$`)
+		`^(examples/(quickstart|live|data)|test|bench|\..+|(.+/)?(internal|testdata))$`)
 )
 
 // A user copies the folder of an example program, or an Example function as the reference shows it.

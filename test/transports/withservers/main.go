@@ -1,7 +1,7 @@
 // Command withservers runs a program that needs servers. It starts a server for each named variable, passes the
 // addresses in the environment, and stops the servers when the program has ended.
 //
-//	go run ./internal/withservers REDIS_ADDR,DATABASE_URL go run ./postgres
+//	go run ./test/transports/withservers REDIS_ADDR,DATABASE_URL go run ./examples/postgres
 package main
 
 import (
@@ -13,8 +13,8 @@ import (
 	"os/signal"
 	"strings"
 
-	"github.com/go-nearcache/nearcache/examples/fixtures/transports"
 	"github.com/go-nearcache/nearcache/internal/testenv/postgrestest"
+	"github.com/go-nearcache/nearcache/test/transports"
 )
 
 // brokers maps a variable to a transport that uses its server.
