@@ -3,12 +3,18 @@ package main
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 	"time"
+
+	metricscollector "go.opentelemetry.io/proto/otlp/collector/metrics/v1"
+	tracecollector "go.opentelemetry.io/proto/otlp/collector/trace/v1"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
@@ -93,5 +99,52 @@ func TestOTLPExportsBinaryNames(t *testing.T) {
 		if !received.metrics[name] {
 			t.Errorf("the collector has no metric %s", name)
 		}
+	}
+}
+
+// collector is an OTLP receiver.
+type collector struct {
+	mu      sync.Mutex
+	metrics map[string]bool
+	spans   map[string]bool
+}
+
+func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch r.URL.Path {
+	case "/v1/metrics":
+		var request metricscollector.ExportMetricsServiceRequest
+		if err = proto.Unmarshal(body, &request); err == nil {
+			for _, resource := range request.ResourceMetrics {
+				for _, scope := range resource.ScopeMetrics {
+					for _, metric := range scope.Metrics {
+						c.metrics[metric.Name] = true
+					}
+				}
+			}
+		}
+	case "/v1/traces":
+		var request tracecollector.ExportTraceServiceRequest
+		if err = proto.Unmarshal(body, &request); err == nil {
+			for _, resource := range request.ResourceSpans {
+				for _, scope := range resource.ScopeSpans {
+					for _, span := range scope.Spans {
+						c.spans[span.Name] = true
+					}
+				}
+			}
+		}
+	default:
+		http.NotFound(w, r)
+		return
+	}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
 	}
 }

@@ -1,5 +1,5 @@
-// Package promserver is as much of Prometheus as looks at the example: it scrapes exporters, keeps what they say, and evaluates queries and alert rules
-// with Prometheus's own engine. The time is that of whoever calls, and may go faster than clocks do.
+// Package promserver is a small Prometheus for tests. It scrapes exporters, stores their samples, and evaluates queries
+// and alert rules with Prometheus's own engine. The caller passes the time, so a test can run faster than the clock.
 package promserver
 
 import (

@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/prometheus/model/rulefmt"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/examples/observability/internal/promserver"
+	"github.com/go-nearcache/nearcache/test/observability/promserver"
 )
 
 const (

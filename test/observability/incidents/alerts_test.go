@@ -12,12 +12,12 @@ import (
 
 	"github.com/prometheus/prometheus/model/rulefmt"
 
-	"github.com/go-nearcache/nearcache/examples/observability/internal/promserver"
 	"github.com/go-nearcache/nearcache/internal/testenv/leakcheck"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
+	"github.com/go-nearcache/nearcache/test/observability/promserver"
 )
 
-var rulesFile = flag.String("rules", "../alerts.yaml", "the alert rules to test")
+var rulesFile = flag.String("rules", "../../../examples/observability/alerts.yaml", "the alert rules to test")
 
 // slow is a RemoteTimeout with which a busy machine is no incident.
 const slow = 30 * time.Second

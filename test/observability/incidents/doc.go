@@ -1,5 +1,6 @@
-// Package incidents tests alerts.yaml. The tests cause incidents in real fleets, and check the alerts that Prometheus's engine raises.
-// They run in real time and need the build tag full. "make incidents" runs all incidents.
+// Package incidents tests the alerts.yaml of examples/observability. The tests cause incidents in real fleets, and
+// check the alerts that Prometheus's engine raises. They run in real time and need the build tag full.
+// "make incidents" runs all incidents.
 //
 // An hour of normal traffic, with a rolling deployment, must raise no alert. Each incident must meet these conditions:
 //

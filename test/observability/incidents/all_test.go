@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/examples/observability/internal/promserver"
+	"github.com/go-nearcache/nearcache/test/observability/promserver"
 )
 
 // TestAllIncidents runs every incident beside an hour of normal traffic. It measures how late each alert comes, so it needs an idle machine.
