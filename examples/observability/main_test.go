@@ -24,7 +24,7 @@ func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 var check = testutil.Check
 
-// scrapeInterval is that of prometheus.yaml. test/observability evaluates the dashboard and the alerts at this interval.
+// scrapeInterval is that of prometheus.yaml. test/observability evaluates the dashboard at the same interval.
 const scrapeInterval = 5 * time.Second
 
 // TestConfigurationOfPrometheus knows the settings that the example uses, and no others: a misspelt one fails.

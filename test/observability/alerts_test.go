@@ -22,7 +22,8 @@ func alerts(t *testing.T) map[string]rulefmt.Rule {
 	return rules
 }
 
-// TestAlerts has each thing happen that an alert is for, where it can be made to happen, and shows that none of them speaks before.
+// TestAlerts checks that a healthy fleet fires no alert. It then causes each alert, on the fleet where that is quick,
+// and otherwise with synthetic series.
 func TestAlerts(t *testing.T) {
 	rules := alerts(t)
 	e := startScenario(t)
@@ -58,7 +59,7 @@ func TestAlerts(t *testing.T) {
 		}
 	}
 
-	// A server that hangs: knowledge grows old.
+	// A hanging server increases the staleness.
 	check(t, e.server.Pause())
 	eventually(t, "knowledge is old", func() bool { return e.fleet.nodes[0].client.Stats().Link.Staleness > 850*time.Millisecond })
 	e.scrapeFor(time.Minute) // after ten real seconds another alert would take over
@@ -70,7 +71,7 @@ func TestAlerts(t *testing.T) {
 			eventually(t, what, func() bool { return n.client.Fence(t.Context()) == nil })
 		}
 	}
-	fence("the link is live, or live again") // else nobody is told of the flush
+	fence("the link is live, or live again") // otherwise no node learns of the flush
 
 	check(t, e.server.Command(t.Context(), "FLUSHALL").Error())
 	fence("the flush is applied")
@@ -86,7 +87,7 @@ func TestAlerts(t *testing.T) {
 	}
 	fires("NearcacheLinkFlapping")
 
-	// Everything by hand from here: what would take an hour.
+	// The remaining alerts would take an hour of real time, so their series are synthetic.
 	bypassing := *e
 	bypassing.handler = synthetic{
 		`nearcache_requests_total{nearcache_cache="airports",nearcache_name="node-1",nearcache_tier="local",nearcache_result="hit"}`:                      {1000, 100},
@@ -101,7 +102,7 @@ func TestAlerts(t *testing.T) {
 		`nearcache_tracking_staleness_seconds{nearcache_name="node-2",nearcache_role="replica",server_address="127.0.0.1",server_port="6380"}`:            {0, 1},
 		`nearcache_tracking_mode{nearcache_name="node-1",nearcache_mode="ttl",nearcache_role="primary",server_address="127.0.0.1",server_port="6379"}`:    {0, 1},
 		`nearcache_refusals{nearcache_name="node-3",nearcache_operation="write",nearcache_reason="memory",server_address="127.0.0.1",server_port="6379"}`: {0, 1},
-		// One cause gives one alert: Redis refuses two things, a database is down, and a link is lost again and again.
+		// One cause fires one alert. Here Redis refuses two operations, a database is down, and a connection flaps.
 		`nearcache_refusals{nearcache_name="node-3",nearcache_operation="read",nearcache_reason="memory",server_address="127.0.0.1",server_port="6379"}`: {0, 1},
 		`nearcache_requests_total{nearcache_cache="down",nearcache_name="node-1",nearcache_tier="remote",nearcache_result="miss"}`:                       {0, 10},
 		`nearcache_load_duration_seconds_count{nearcache_name="node-1",nearcache_cache="down",error_type="timeout"}`:                                     {0, 10},
@@ -129,7 +130,7 @@ func TestAlerts(t *testing.T) {
 		`nearcache_mirror_unreadable{nearcache_name="node-7",nearcache_cache="flags"}`:         {0, 1},
 	}.handler()
 	e = &bypassing
-	e.now = e.now.Add(2 * time.Hour) // so that nothing of what was is looked at
+	e.now = e.now.Add(2 * time.Hour) // so that no rule sees the earlier samples
 	for range int(80 * time.Minute / defaultInterval) {
 		e.now = e.now.Add(defaultInterval - scrapeInterval)
 		e.scrape()
@@ -163,7 +164,8 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
-// Services share cache names, and every drop-in client has the same one. A busy, healthy service must not hide the trouble of another.
+// Services share cache names, and every drop-in client has the same name. A busy, healthy service must not hide the
+// trouble of another.
 func TestAlertsTellServicesApart(t *testing.T) {
 	const (
 		loads    = `nearcache_load_duration_seconds_count{nearcache_cache="users"`
@@ -188,7 +190,8 @@ func TestAlertsTellServicesApart(t *testing.T) {
 	}
 }
 
-// A server without a watermark has a series only while it is down. One sample of a short outage must not pass for the mean of a minute.
+// A server without a watermark has a series only while it is down. One sample of a short outage must not count as the
+// mean of a minute.
 func TestAShortOutageIsNoStaleness(t *testing.T) {
 	const series = `nearcache_tracking_staleness_seconds{nearcache_name="default",nearcache_role="primary"}`
 	p, rule := newPrometheus(t, nil), alerts(t)["NearcacheStalenessNearBound"]

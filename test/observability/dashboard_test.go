@@ -18,14 +18,14 @@ type dashboard struct {
 	}
 }
 
-// substitute puts in what Grafana puts in.
+// substitute replaces Grafana's variables.
 func substitute(expression string) string {
 	return strings.NewReplacer("$__rate_interval", "1m", "$__range", "5m", "$client", ".+", "$cache", ".*", "$instance", ".*").Replace(expression)
 }
 
 var legendLabel = regexp.MustCompile(`\{\{(\w+)\}\}`)
 
-// TestDashboardFitsTheExporter evaluates every query of the dashboard on what the exporter really says: each finds something.
+// TestDashboardFitsTheExporter evaluates every query of the dashboard on real metrics. Each must return a series.
 func TestDashboardFitsTheExporter(t *testing.T) {
 	text, err := os.ReadFile(exampleDir + "dashboard.json")
 	check(t, err)

@@ -15,7 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/test/observability/promserver"
 )
 
-// prometheusServer is a Prometheus whose clock is the test's: what is scraped one after another is kept as if so much time had passed between.
+// prometheusServer is a Prometheus with a virtual clock. Each scrape advances that clock by scrapeInterval.
 type prometheusServer struct {
 	t       *testing.T
 	scraped *promserver.Server
@@ -35,14 +35,15 @@ func newPrometheus(t *testing.T, handler http.Handler) *prometheusServer {
 	return &prometheusServer{t: t, scraped: server, handler: handler, now: time.Now()}
 }
 
-// scrape takes what the exporter says now, and lets the clock go on.
+// scrape advances the clock, and stores the exporter's current samples.
 func (p *prometheusServer) scrape() {
 	p.t.Helper()
 	p.now = p.now.Add(scrapeInterval)
 	check(p.t, p.scraped.Scrape(p.t.Context(), p.handler, labels.FromStrings("job", "nearcache", "instance", "localhost:9464"), p.now))
 }
 
-// scrapeFor takes what the exporter says now, as if it said the same for a while. So the real time that the scrapes take changes nothing.
+// scrapeFor stores the exporter's current samples repeatedly, for a period of virtual time. It asks the exporter only
+// once, so the real duration of the scrapes has no effect.
 func (p *prometheusServer) scrapeFor(while time.Duration) {
 	p.t.Helper()
 	exporter, said := p.handler, httptest.NewRecorder()
@@ -67,7 +68,7 @@ func (p *prometheusServer) query(expression string) promql.Vector {
 	return found
 }
 
-// selectors are the series that an expression asks for, each with its own matchers.
+// selectors returns the series selectors of an expression.
 func selectors(t *testing.T, expression string) []*parser.VectorSelector {
 	t.Helper()
 	parsed, err := parser.NewParser(parser.Options{}).ParseExpr(expression)
@@ -84,8 +85,7 @@ func selectors(t *testing.T, expression string) []*parser.VectorSelector {
 	return found
 }
 
-// exists fails the test unless the exporter has each metric that the expression asks for, each label by which it selects or groups on one of
-// them, and each value that it selects.
+// exists fails the test unless the exporter has each metric, label and label value that the expression names.
 func (p *prometheusServer) exists(expression string) {
 	p.t.Helper()
 	known := make(map[string]bool)
@@ -104,7 +104,7 @@ func (p *prometheusServer) exists(expression string) {
 			if !known[matcher.Name] {
 				p.t.Errorf("%s has no label %s, by which it is selected in %s", selector.Name, matcher.Name, expression)
 			}
-			values := matcher.SetMatches() // of a regular expression that is a list, and of nothing else
+			values := matcher.SetMatches() // set only for a regular expression that lists values
 			if matcher.Type == labels.MatchEqual {
 				values = []string{matcher.Value}
 			}
@@ -129,8 +129,8 @@ func (p *prometheusServer) exists(expression string) {
 	})
 }
 
-// synthetic is an exporter whose series grow by one amount each scrapeInterval for the first 75 minutes, and by another after that.
-// It is scraped once per defaultInterval.
+// synthetic is an exporter of made-up series. Each series grows by its first amount per scrapeInterval for 75 minutes,
+// and then by its second amount. It expects one scrape per defaultInterval.
 type synthetic map[string][2]float64
 
 func (s synthetic) handler() http.Handler {

@@ -37,7 +37,7 @@ func (e *scenario) refuseWrites() {
 	})
 }
 
-// work has the fleet serve some reads between any two of so many scrapes.
+// work runs traffic, and scrapes the given number of times. Each node serves some hits before each scrape.
 func (e *scenario) work(scrapes int) {
 	for range scrapes {
 		ctx, cancel := context.WithCancel(e.t.Context())
@@ -55,7 +55,7 @@ func (e *scenario) work(scrapes int) {
 	}
 }
 
-// fail makes what is asked of Redis, and what is loaded, fail with every node.
+// fail causes a failed load on every node. It then kills Redis, so that commands fail too.
 func (e *scenario) fail() {
 	for _, n := range e.fleet.nodes {
 		broken, err := nearcache.New(n.client, nearcache.Config[string]{
