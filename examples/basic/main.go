@@ -45,10 +45,10 @@ func main() {
 	readUntilHit(ctx, users, "42")
 
 	database["42"] = user{"Ada", "Turin"} // commit first,
-	check(users.Delete(ctx, "42"))        // then invalidate on every node
+	check(users.Invalidate(ctx, "42"))    // then invalidate on every node
 	readUntilHit(ctx, users, "42")
 
-	check(users.Delete(ctx, "42")) // the next run starts with an empty cache
+	check(users.Invalidate(ctx, "42")) // the next run starts with an empty cache
 }
 
 // readUntilHit prints where the answers come from. The first read loads the user, and stores it in Redis. The next one
