@@ -14,6 +14,84 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
+func TestHeartbeatFindsLostTail(t *testing.T) {
+	for _, unordered := range []bool{false, true} {
+		virtualtime.Test(t, func(t *testing.T) {
+			network, publisher, subscriber := pair(t, broadcast.NetworkOptions{Unordered: unordered})
+			r := broadcasttest.NewRecorder(nil)
+			subscribe(t, subscriber, r.Handler())
+			publish(t, publisher, "one")
+			network.SetFaults(broadcast.Faults{Loss: 1})
+			publish(t, publisher, "two")
+			publish(t, publisher, "three")
+			network.SetFaults(broadcast.Faults{})
+			time.Sleep(2 * time.Second)
+			synctest.Wait()
+			want := broadcast.Gap{Reason: broadcast.SeqHole, Topic: "topic", Origin: "publisher", From: 2, To: 3}
+			if got := r.Gaps(); len(got) != 1 || got[0] != want {
+				t.Errorf("unordered %v: got gaps %v, want %v", unordered, got, want)
+			}
+		})
+	}
+}
+
+func TestIdleHeartbeatsSlowDown(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		_, publisher, _ := pair(t, broadcast.NetworkOptions{})
+		subscribe(t, publisher, broadcasttest.NewRecorder(nil).Handler())
+		publish(t, publisher, "one")
+		time.Sleep(time.Hour)
+		synctest.Wait()
+		// One for the message, four at 1, 3, 7 and 15 s at the latest, then one every 12 to 16 s.
+		if frames := publisher.Stats().FramesSent; frames < 225 || frames > 305 {
+			t.Errorf("%d frames in an idle hour, want about 260", frames)
+		}
+	})
+}
+
+// TestNewcomerIsGreeted: an idle node makes itself known to a new one soon. Only a message from after Subscribe makes that a gap.
+func TestNewcomerIsGreeted(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		network, publisher, old := pair(t, broadcast.NetworkOptions{})
+		subscribe(t, old, broadcasttest.NewRecorder(nil).Handler())
+		publish(t, old, "one")
+		time.Sleep(time.Hour)
+		newcomer := newBus(t, broadcast.Options{Transport: network.Transport(), Origin: "newcomer"})
+		r := broadcasttest.NewRecorder(nil)
+		subscribe(t, newcomer, r.Handler())
+		synctest.Wait()
+		network.SetFaults(broadcast.Faults{Loss: 1})
+		publish(t, publisher, "lost")
+		network.SetFaults(broadcast.Faults{})
+		time.Sleep(time.Second)
+		synctest.Wait()
+		if got := newcomer.Presence("topic"); len(got) != 2 || got[0].Origin != "newcomer" || got[1].Origin != "subscriber" {
+			t.Errorf("present are %+v, want the newcomer and the old subscriber", got)
+		}
+		want := broadcast.Gap{Reason: broadcast.NewOrigin, Topic: "topic", Origin: "publisher", From: 1, To: 1}
+		if got := r.Gaps(); len(got) != 1 || got[0] != want {
+			t.Errorf("got gaps %v, want %v", got, want)
+		}
+	})
+}
+
+func TestGoodbyeIsNoLoss(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		_, publisher, subscriber := pair(t, broadcast.NetworkOptions{Unordered: true})
+		r := broadcasttest.NewRecorder(nil)
+		subscribe(t, subscriber, r.Handler())
+		publish(t, publisher, "one")
+		if err := publisher.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Hour)
+		synctest.Wait()
+		if gaps := r.Gaps(); len(gaps) != 0 {
+			t.Errorf("an origin that closed made gaps: %v", gaps)
+		}
+	})
+}
+
 // hooked is a transport that calls a function before each Send, and declares no signals.
 type hooked struct {
 	broadcast.Transport

@@ -1,182 +1,239 @@
 package broadcast
 
 import (
-	"context"
-	"encoding/hex"
-	"reflect"
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"maps"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
-
-	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
-	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
-// Released nodes send these frames, and share a bus with newer nodes. So never change a frame to make a test pass.
-// All have the origin "node", the epoch pinnedEpoch and the topic "topic".
-const (
-	pinnedEpoch = 0x0102030405060708
-
-	// The magic "nc", version 1 and the kind; then the origin, the epoch and the topic.
-	pinnedDataHeader      = "6e63 01 01  04 6e6f6465  0807060504030201  05 746f706963 "
-	pinnedHeartbeatHeader = "6e63 01 02  04 6e6f6465  0807060504030201  05 746f706963 "
-
-	// The first number and the count; each record with its size; the trailer; the checksum.
-	pinnedMessage      = pinnedDataHeader + "01 01  0e 00cadd8dcf4c230d 00 00 00 6f6e65  c0843d 03  16823386"
-	pinnedTypedMessage = pinnedDataHeader +
-		"02 01  18 00cadd8dcf4c230d ac02 057072696365 01 0161 0162 74776f  00 03  150935e6"
-	pinnedBatch = pinnedDataHeader +
-		"03 02  10 00cadd8dcf4c230d 00 00 00 7468726565  0b 00cadd8dcf4c230d 00 00 00  00 03  77678342"
-	pinnedWithoutTrailer = pinnedDataHeader +
-		"c801 01  19 00cadd8dcf4c230d 00 00 02 0161 0162 05656d707479 00 6f6c64  a8d77fa6"
-
-	// The flags, the last number and the interval; the trailer; the checksum.
-	pinnedSubscribed = pinnedHeartbeatHeader + "11 00 e807  00 03  6f011c26"
-	pinnedResting    = pinnedHeartbeatHeader + "24 00 80dddb01  00 03  035de1d5"
-	pinnedLeaving    = pinnedHeartbeatHeader + "32 04 d00f  a08d06 03  c92f0f6a"
-)
-
-// pinnedTime is when a virtual clock starts.
-var pinnedTime = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
-
-// A frameTap is a transport whose Send blocks until the test takes the frame.
-type frameTap struct {
-	Transport
-	frames chan string // in hexadecimal
-}
-
-func (frameTap) Capabilities() Capabilities {
-	return Capabilities{Ordered: true, Echo: true, database: 3}
-}
-
-func (tap frameTap) Send(ctx context.Context, frame Frame) error {
-	select {
-	case tap.frames <- hex.EncodeToString(frame.Data):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
+func sampleMessages() []Message {
+	return []Message{
+		{Time: time.Unix(1, 2), Payload: []byte("one")},
+		{Time: time.Unix(3, 4), Type: "price", Version: 65535, Headers: map[string]string{"a": "b", "empty": ""}},
+		{Time: time.Unix(0, -1), Payload: bytes.Repeat([]byte{0xff}, 300)},
 	}
 }
 
-func (tap frameTap) expect(t *testing.T, name, pinned string) {
-	t.Helper()
-	if got, want := <-tap.frames, strings.ReplaceAll(pinned, " ", ""); got != want {
-		t.Errorf("%s:\n got %s\nwant %s", name, got, want)
+func dataFrame(origin string, epoch uint64, topic string, first uint64, messages ...Message) []byte {
+	frame := appendDataStart(frameLead(kindData, origin, epoch, topic), first, len(messages))
+	for _, m := range messages {
+		frame = appendSizedRecord(frame, appendRecord(nil, &m))
 	}
-	synctest.Wait()
+	return seal(frame)
 }
 
-func TestBusSendsThePinnedFrames(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
-		ctx := t.Context()
-		tap := frameTap{NewNetwork(NetworkOptions{}).Transport(), make(chan string)}
-		bus, err := New(Options{Transport: tap, Origin: "node"})
-		testutil.Check(t, err)
-		bus.epoch = pinnedEpoch
+func heartbeatFrame(origin string, epoch uint64, topic string, flags byte, last uint64, interval time.Duration) []byte {
+	frame := append(frameLead(kindHeartbeat, origin, epoch, topic), flags)
+	frame = binary.AppendUvarint(frame, last)
+	return seal(binary.AppendUvarint(frame, uint64(interval/time.Millisecond)))
+}
 
-		ignore := Handler{Message: func(context.Context, Message) error { return nil }}
-		subscription, err := bus.Subscribe(ctx, "topic", ignore)
-		testutil.Check(t, err)
-		tap.expect(t, "the heartbeat of a subscriber", pinnedSubscribed)
-		testutil.Check(t, subscription.Close(ctx))
-		tap.expect(t, "the last heartbeat of an unused topic", pinnedResting)
+func TestEnvelopeCarriesEverything(t *testing.T) {
+	messages := sampleMessages()
+	f, err := parseFrame(dataFrame("node", 7, "topic", 41, messages...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if string(f.origin) != "node" || f.epoch != 7 || string(f.topic) != "topic" || f.first != 41 || f.count != len(messages) {
+		t.Fatalf("got %+v", f)
+	}
+	var names interner
+	for i, want := range messages {
+		record, err := f.next()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got Message
+		if err := parseRecord(record, &got, &names); err != nil {
+			t.Fatal(err)
+		}
+		if !got.Time.Equal(want.Time) || got.Type != want.Type || got.Version != want.Version ||
+			!maps.Equal(got.Headers, want.Headers) || !bytes.Equal(got.Payload, want.Payload) {
+			t.Errorf("message %d: got %+v, want %+v", i, got, want)
+		}
+	}
+	if _, err := f.next(); err == nil {
+		t.Error("a record too many")
+	}
 
-		time.Sleep(time.Second)
-		go func() {
-			if err := bus.Publish(ctx, Message{Topic: "topic", Payload: []byte("one")}); err != nil {
-				t.Error(err)
+	f, err = parseFrame(heartbeatFrame("node", 7, "topic", flagListening|flagLeaving, 99, 3*time.Second))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if f.last != 99 || f.interval != 3*time.Second || f.flags != flagListening|flagLeaving {
+		t.Errorf("got %+v", f)
+	}
+}
+
+// TestEnvelopeRefusesEveryDamage cuts a frame at every length and flips every bit of it.
+func TestEnvelopeRefusesEveryDamage(t *testing.T) {
+	whole := dataFrame("node", 7, "topic", 1, sampleMessages()...)
+	for size := range whole {
+		if _, err := parseFrame(whole[:size]); err == nil {
+			t.Fatalf("the first %d of %d bytes were accepted", size, len(whole))
+		}
+	}
+	for i := range whole {
+		for bit := range 8 {
+			damaged := bytes.Clone(whole)
+			damaged[i] ^= 1 << bit
+			_, err := parseFrame(damaged)
+			var want error
+			switch i {
+			case 0, 1:
+				want = errForeign
+			case 2:
+				want = errFuture
+			default:
+				want = errCorrupted
 			}
-		}()
-		tap.expect(t, "a message", pinnedMessage)
+			if !errors.Is(err, want) {
+				t.Fatalf("bit %d of byte %d flipped: got %v, want %v", bit, i, err, want)
+			}
+		}
+	}
+}
 
-		testutil.Check(t, bus.Enqueue(ctx, Message{
-			Topic: "topic", Type: "price", Version: 300, Headers: map[string]string{"a": "b"}, Payload: []byte("two"),
-		}))
-		synctest.Wait() // that frame is in flight, so the next two messages share one
-		testutil.Check(t, bus.Enqueue(ctx, Message{Topic: "topic", Payload: []byte("three")}))
-		testutil.Check(t, bus.Enqueue(ctx, Message{Topic: "topic"}))
-		tap.expect(t, "a message with a type, a version and a header", pinnedTypedMessage)
-		tap.expect(t, "a batch", pinnedBatch)
+// TestEnvelopeRefusesImpossibleContents has the checksum right and the contents wrong, as a faulty or hostile peer might.
+func TestEnvelopeRefusesImpossibleContents(t *testing.T) {
+	lead := frameLead(kindData, "node", 7, "topic")
+	for name, frame := range map[string][]byte{
+		"no messages":        seal(appendDataStart(bytes.Clone(lead), 1, 0)),
+		"number 0":           seal(appendDataStart(bytes.Clone(lead), 0, 1)),
+		"too many messages":  seal(appendDataStart(bytes.Clone(lead), 1, maxFrameRecords+1)),
+		"numbers run over":   seal(appendDataStart(bytes.Clone(lead), ^uint64(0), 2)),
+		"no origin":          seal(appendDataStart(frameLead(kindData, "", 7, "topic"), 1, 1)),
+		"no topic":           seal(appendDataStart(frameLead(kindData, "node", 7, ""), 1, 1)),
+		"origin too long":    seal(appendDataStart(frameLead(kindData, strings.Repeat("x", maxName+1), 7, "topic"), 1, 1)),
+		"nothing but a lead": seal(bytes.Clone(lead)),
+	} {
+		if _, err := parseFrame(frame); !errors.Is(err, errCorrupted) {
+			t.Errorf("%s: got %v, want %v", name, err, errCorrupted)
+		}
+	}
+	unknown := seal(frameLead(9, "node", 7, "topic"))
+	if _, err := parseFrame(unknown); !errors.Is(err, errFuture) {
+		t.Errorf("an unknown kind: got %v, want %v", err, errFuture)
+	}
+	var names interner
+	for name, record := range map[string][]byte{
+		"empty":            {},
+		"version too high": binary.AppendUvarint(make([]byte, 8), 1<<16),
+		"too many headers": binary.AppendUvarint(append(make([]byte, 8), 0, 0), maxHeaders+1),
+		"header cut short": append(make([]byte, 8), 0, 0, 1, 5, 'x'),
+	} {
+		if err := parseRecord(record, new(Message), &names); !errors.Is(err, errCorrupted) {
+			t.Errorf("record %s: got %v, want %v", name, err, errCorrupted)
+		}
+	}
+}
 
-		time.Sleep(100 * time.Millisecond)
-		closed := make(chan error)
-		go func() { closed <- bus.Close(ctx) }()
-		tap.expect(t, "the heartbeat of Close", pinnedLeaving)
-		testutil.Check(t, <-closed)
+func TestInternerIsBounded(t *testing.T) {
+	var names interner
+	for i := range 10 * maxInterned {
+		want := strings.Repeat("x", i%100) + string(rune('a'+i%26)) + string(rune(i))
+		if got := names.name([]byte(want)); got != want {
+			t.Fatalf("got %q, want %q", got, want)
+		}
+	}
+	if len(names.known) > maxInterned {
+		t.Errorf("%d names are kept, at most %d were allowed", len(names.known), maxInterned)
+	}
+}
+
+func addSeeds(f *testing.F) {
+	whole := dataFrame("node", 7, "topic", 1, sampleMessages()...)
+	f.Add(whole)
+	f.Add(whole[:len(whole)/2])
+	f.Add(heartbeatFrame("node", 7, "topic", flagListening, 3, time.Second))
+	f.Add([]byte("nc\x02\x01 from the future"))
+	f.Add([]byte("PING"))
+}
+
+// resealed puts a right checksum on arbitrary bytes, so that fuzzing gets past it.
+func resealed(data []byte) []byte {
+	if len(data) < minFrame {
+		return data
+	}
+	data = bytes.Clone(data)
+	body := data[:len(data)-checksumBytes]
+	binary.LittleEndian.PutUint32(data[len(body):], crc32.Checksum(body, castagnoli))
+	return data
+}
+
+// FuzzParseFrame demands that no bytes make the decoder panic, or yield what breaks its limits.
+func FuzzParseFrame(f *testing.F) {
+	addSeeds(f)
+	f.Fuzz(func(t *testing.T, data []byte) {
+		var names interner
+		for _, candidate := range [][]byte{data, resealed(data)} {
+			frame, err := parseFrame(candidate)
+			if err != nil {
+				continue
+			}
+			if len(frame.origin) > maxName || len(frame.topic) > maxName || frame.count > maxFrameRecords {
+				t.Fatalf("limits are broken: %+v", frame)
+			}
+			for range frame.count {
+				record, err := frame.next()
+				if err != nil {
+					break
+				}
+				var m Message
+				if parseRecord(record, &m, &names) == nil && len(m.Headers) > maxHeaders {
+					t.Fatalf("%d headers", len(m.Headers))
+				}
+			}
+		}
 	})
 }
 
-// parsePinned decodes a frame, and checks the header that all pinned frames share.
-func parsePinned(t *testing.T, pinned string) frame {
-	t.Helper()
-	data, err := hex.DecodeString(strings.ReplaceAll(pinned, " ", ""))
-	testutil.Check(t, err)
-	f, err := parseFrame(data)
-	testutil.Check(t, err)
-	if got := (redisReceiver{}).IsHeartbeat(data); got != (f.kind == kindHeartbeat) {
-		t.Errorf("IsHeartbeat is %v for a frame of kind %d", got, f.kind)
-	}
-	if string(f.origin) != "node" || f.epoch != pinnedEpoch || string(f.topic) != "topic" {
-		t.Errorf("got the origin %q, the epoch %#x and the topic %q", f.origin, f.epoch, f.topic)
-	}
-	return f
+// FuzzReceiver demands the same of the whole way of a frame up to the subscription's queue, on both kinds of transport.
+func FuzzReceiver(f *testing.F) {
+	addSeeds(f)
+	f.Fuzz(func(t *testing.T, data []byte) {
+		for _, unordered := range []bool{false, true} {
+			r, s := testReceiver(t, NetworkOptions{Unordered: unordered})
+			r.Frame(dataFrame("node", 7, r.topic, 1, sampleMessages()...))
+			r.Frame(bytes.Clone(data))
+			r.Frame(resealed(data))
+			r.Frame(dataFrame("other", 7, r.topic, 1, sampleMessages()...))
+			found := false
+			for i, ok := tryPop(s.queue); ok; i, ok = tryPop(s.queue) {
+				found = found || i.message.Origin == "other"
+			}
+			if !found {
+				t.Fatal("a good frame behind a bad one was not delivered")
+			}
+		}
+	})
 }
 
-func TestPinnedMessagesAreRead(t *testing.T) {
-	sent := pinnedTime.Add(time.Second).Local()
-	for name, c := range map[string]struct {
-		pinned   string
-		idle     time.Duration
-		database uint64
-		want     []Message
-	}{
-		"a message": {pinnedMessage, time.Second, 3, []Message{{Seq: 1, Time: sent, Payload: []byte("one")}}},
-		"a type, a version and a header": {pinnedTypedMessage, 0, 3, []Message{{
-			Seq: 2, Time: sent, Type: "price", Version: 300, Headers: map[string]string{"a": "b"}, Payload: []byte("two"),
-		}}},
-		"a batch": {pinnedBatch, 0, 3, []Message{
-			{Seq: 3, Time: sent, Payload: []byte("three")},
-			{Seq: 4, Time: sent, Payload: []byte{}},
-		}},
-		"two headers and no trailer": {pinnedWithoutTrailer, 0, 0, []Message{
-			{Seq: 200, Time: sent, Headers: map[string]string{"a": "b", "empty": ""}, Payload: []byte("old")},
-		}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			f := parsePinned(t, c.pinned)
-			if f.quiet != c.idle || f.database != c.database {
-				t.Errorf("the trailer has %v and the database %d, want %v and %d", f.quiet, f.database, c.idle, c.database)
-			}
-			var got []Message
-			for i := range f.count {
-				record, err := f.next()
-				testutil.Check(t, err)
-				m := Message{Seq: f.first + uint64(i)}
-				testutil.Check(t, parseRecord(record, &m, new(interner)))
-				got = append(got, m)
-			}
-			if !reflect.DeepEqual(got, c.want) {
-				t.Errorf("the messages are %+v, want %+v", got, c.want)
-			}
-		})
+func BenchmarkParseFrame(b *testing.B) {
+	messages := make([]Message, 100)
+	for i := range messages {
+		messages[i] = Message{Time: time.Now(), Type: "invalidate", Payload: make([]byte, 200)}
 	}
-}
-
-func TestPinnedHeartbeatsAreRead(t *testing.T) {
-	type heartbeat struct {
-		flags          byte
-		last           uint64
-		interval, idle time.Duration
-	}
-	for pinned, want := range map[string]heartbeat{
-		pinnedSubscribed: {1<<beatShift | flagListening, 0, time.Second, 0},
-		pinnedResting:    {2<<beatShift | flagResting, 0, time.Hour, 0},
-		pinnedLeaving:    {3<<beatShift | flagLeaving, 4, 2 * time.Second, 100 * time.Millisecond},
-	} {
-		f := parsePinned(t, pinned)
-		if got := (heartbeat{f.flags, f.last, f.interval, f.quiet}); f.kind != kindHeartbeat || got != want {
-			t.Errorf("%s has the kind %d and %+v, want a heartbeat with %+v", pinned, f.kind, got, want)
+	data := dataFrame("node", 7, "topic", 1, messages...)
+	var names interner
+	b.SetBytes(int64(len(data)))
+	b.ReportAllocs()
+	for b.Loop() {
+		f, err := parseFrame(data)
+		if err != nil {
+			b.Fatal(err)
+		}
+		for range f.count {
+			record, _ := f.next()
+			var m Message
+			if err := parseRecord(record, &m, &names); err != nil {
+				b.Fatal(err)
+			}
 		}
 	}
 }

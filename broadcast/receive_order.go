@@ -2,6 +2,73 @@ package broadcast
 
 import "time"
 
+// giveUp stops waiting for a publisher's messages below number n. It reports the missing ranges as gaps, and delivers
+// the held-back messages between them in order.
+func (r *receiver) giveUp(from *incarnation, n uint64) {
+	for from.next < n {
+		lowest, _, ok := from.lowestHeld()
+		if !ok || lowest > n {
+			lowest = n
+		}
+		if from.next < lowest {
+			gap := Gap{Reason: SeqHole, Origin: from.origin}
+			if from.strange {
+				gap.Reason = NewOrigin
+			}
+			gap.From, gap.To = from.skipTo(lowest)
+			r.reportLoss(gap, r.lossTimeOf(from))
+		}
+		r.drain(from)
+	}
+}
+
+// drain delivers the held-back messages whose predecessors have all been delivered or reported as lost.
+func (r *receiver) drain(from *incarnation) {
+	from.strange = false
+	for {
+		m, ok := from.release()
+		if !ok {
+			return
+		}
+		r.dispatch(from, m)
+	}
+}
+
+func (r *receiver) awaitReorder(window time.Duration) {
+	if !r.reordering {
+		r.reordering = true
+		r.reorder.Reset(window)
+	}
+}
+
+func (r *receiver) giveUpOverdue() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.reordering = false
+	now := time.Now()
+	var earliest time.Time
+	for _, incarnations := range r.peers {
+		for _, from := range incarnations {
+			for {
+				resume, at, ok := from.overdue(r.bus.options.ReorderWindow)
+				if !ok {
+					break
+				}
+				if at.After(now) {
+					if earliest.IsZero() || at.Before(earliest) {
+						earliest = at
+					}
+					break
+				}
+				r.giveUp(from, resume)
+			}
+		}
+	}
+	if !earliest.IsZero() {
+		r.awaitReorder(max(earliest.Sub(now), time.Millisecond))
+	}
+}
+
 // A sequence tracks the sequence numbers of one publisher on one topic, to detect duplicates and losses. On an ordered
 // transport, a skipped number proves a loss. On other transports, the later messages are held back until the missing
 // message arrives or Options.ReorderWindow has passed.

@@ -6,52 +6,10 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/receipt"
-	"github.com/go-nearcache/nearcache/telemetry"
 )
-
-// outbox enforces the limits of the send queue. It counts the messages of all topics that wait for the broker.
-type outbox struct {
-	messages, bytes       atomic.Int64
-	maxMessages, maxBytes int64
-}
-
-// reserve reserves room for one message of size bytes, and reports false if the send queue is full.
-func (o *outbox) reserve(size int) bool {
-	messages, bytes := o.messages.Add(1), o.bytes.Add(int64(size))
-	if messages > o.maxMessages || bytes > o.maxBytes && messages > 1 {
-		o.release(1, size)
-		return false
-	}
-	return true
-}
-
-func (o *outbox) release(messages, size int) {
-	o.messages.Add(-int64(messages))
-	o.bytes.Add(-int64(size))
-}
-
-// outgoing is one message in the send queue. An entry without a record is a marker that Flush waits for.
-type outgoing struct {
-	backlogLinks
-	record   []byte
-	size     int
-	deadline time.Time
-	done     chan error // receives the result; nil for a message from Enqueue
-	gone     bool       // its Publish call has stopped waiting, so drop it unless a send was tried
-	alone    bool       // send it in its own frame, because its batch was too large
-	finished bool       // the result has been reported
-	tried    bool       // a failed send may have reached subscribers, so no other message may reuse seq
-	seq      uint64     // its sequence number, assigned when it is put in a frame
-
-	span    telemetry.Publish // set only for a message from Enqueue
-	payload int               // size of the payload, for the span
-	receipt receipt.Func      // may be nil
-}
 
 const (
 	sendTimeout   = 5 * time.Second
@@ -122,28 +80,8 @@ func (l *lane) deliver(frame Frame, first uint64, batch []*outgoing, err error) 
 	l.news()
 }
 
-// separate requeues the messages of a frame that was too large, to be sent one per frame, because each may fit alone.
-// They get the same sequence numbers again, so subscribers recognize duplicates. The caller must have set l.busy.
-func (l *lane) separate(first uint64, batch []*outgoing) {
-	l.takeBack(first, len(batch))
-	l.news()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.trouble = nil
-	for _, o := range slices.Backward(batch) {
-		o.alone = true
-		l.queue.pushFront(o)
-		l.dropIfAbandonedLocked(o)
-	}
-}
-
-// dropIfAbandonedLocked removes a message from the queue and frees its room, if its Publish call has stopped waiting.
-// A message stays if a send may have delivered it, because its sequence number is in use.
-func (l *lane) dropIfAbandonedLocked(o *outgoing) {
-	if o.gone && !o.tried && l.queue.contains(o) {
-		l.queue.remove(o)
-		l.bus.outbox.release(1, o.size)
-	}
+func retryable(err error) bool {
+	return !errors.Is(err, ErrRejected) && !errors.Is(err, ErrTooLarge) && !errors.Is(err, ErrClosed)
 }
 
 // expire fails the messages whose deadline has passed, in the batch and in the queue. It reports whether the batch
@@ -180,6 +118,31 @@ func (l *lane) expire(batch []*outgoing, cause error) bool {
 		expired = append(expired, o)
 	}
 	return hope
+}
+
+// separate requeues the messages of a frame that was too large, to be sent one per frame, because each may fit alone.
+// They get the same sequence numbers again, so subscribers recognize duplicates. The caller must have set l.busy.
+func (l *lane) separate(first uint64, batch []*outgoing) {
+	l.takeBack(first, len(batch))
+	l.news()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.trouble = nil
+	for _, o := range slices.Backward(batch) {
+		o.alone = true
+		l.queue.pushFront(o)
+		l.dropIfAbandonedLocked(o)
+	}
+}
+
+// takeBack frees the sequence numbers of a frame that the broker refused as too large. The next messages reuse the
+// numbers, so subscribers see no gap. The caller must have set l.busy.
+func (l *lane) takeBack(first uint64, count int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.sequence == first+uint64(count)-1 {
+		l.sequence = first - 1
+	}
 }
 
 // finishLocked passes the result of a message to its Publish call, at most once. For a message from Enqueue, it saves
@@ -226,31 +189,4 @@ func (l *lane) undelivered(cause error) error {
 		return fmt.Errorf("%w: %w", ErrUndelivered, ErrClosed)
 	}
 	return fmt.Errorf("%w on %q: %w", ErrUndelivered, l.topic, cause)
-}
-
-func retryable(err error) bool {
-	return !errors.Is(err, ErrRejected) && !errors.Is(err, ErrTooLarge) && !errors.Is(err, ErrClosed)
-}
-
-// send passes a frame to the transport, and records the result for Bus.SendError. It does not record a failure if ctx
-// ended within slowSend, which says nothing about the broker. If the transport does not echo frames, send also delivers
-// the frame to this bus's own subscriptions.
-func (l *lane) send(ctx context.Context, frame Frame) error {
-	began := time.Now()
-	err := l.bus.options.Transport.Send(ctx, frame)
-	if err != nil && ctx.Err() != nil && time.Since(began) < slowSend {
-		return err
-	}
-	if err == nil || errors.Is(err, ErrTooLarge) {
-		l.sendErr.Store(nil)
-	} else {
-		l.sendErr.Store(new(err))
-	}
-	if err != nil {
-		l.bus.counters.sendErrors.Add(1)
-		return err
-	}
-	l.bus.counters.framesSent.Add(1)
-	l.bus.loopBack(frame)
-	return nil
 }

@@ -1,0 +1,129 @@
+package broadcast
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+type peerID struct {
+	origin string
+	epoch  uint64
+}
+
+// An incarnation is the receiver's state for one run of a publisher, identified by its origin and epoch.
+type incarnation struct {
+	sequence
+	peerID
+	since     time.Time     // when its first frame arrived
+	heard     time.Time     // when its last frame arrived
+	settled   time.Time     // it had sent all messages before that frame by then
+	interval  time.Duration // the longest time until its next heartbeat, as it announced
+	beat      byte          // serial number of its last heartbeat; 0 if unknown
+	beaten    time.Time     // when its last heartbeat arrived
+	resting   bool          // the publisher has announced that it stops its heartbeats
+	missed    bool          // the publisher's heartbeats stopped without an announcement
+	listening bool          // the publisher also subscribes to the topic
+	left      bool          // the publisher has closed its bus, or has restarted with another epoch
+	strange   bool          // the publisher is newly seen, so its missing earlier messages are a NewOrigin gap
+}
+
+// incarnation returns the state of a frame's publisher, and creates that state at the publisher's first frame.
+func (r *receiver) incarnation(f *frame, now time.Time) *incarnation {
+	known := r.peers[string(f.origin)]
+	if at := slices.IndexFunc(known, func(i *incarnation) bool { return i.epoch == f.epoch }); at >= 0 {
+		return known[at]
+	}
+	origin, strange := string(f.origin), true
+	if back := r.dormant[peerID{origin, f.epoch}]; back != nil {
+		delete(r.dormant, back.peerID)
+		// Treat the returning publisher's next heartbeat as a new subscription, so that this node soon sends its own
+		// heartbeat and the publisher learns of it.
+		back.listening = false
+		r.peers[origin] = append(known, back)
+		return back
+	}
+	for _, old := range known {
+		if !old.left && !old.resting {
+			// The publisher has restarted without closing, so its last messages may be lost. This gap also covers the
+			// messages that the new run sent before this frame.
+			r.report(Gap{Reason: EpochChanged, Origin: origin})
+			old.left = true
+			strange = false
+		}
+	}
+	made := &incarnation{
+		peerID: peerID{origin, f.epoch}, since: now, strange: strange,
+		interval: idleHeartbeats * r.bus.options.Heartbeat,
+		sequence: sequence{next: 1},
+	}
+	if !strange && r.bus.capabilities.Ordered || r.subscribedWithin(f.quiet, now) {
+		// Skip the publisher's earlier messages without another gap. Either the EpochChanged gap covers them and they
+		// cannot arrive late, or they are older than every subscription.
+		made.next = max(f.first, f.last+1)
+	}
+	r.peers[origin] = append(known, made)
+	return made
+}
+
+// subscribedWithin reports whether all subscriptions began less than period ago. Another node measured period, so the
+// comparison allows for a clock that runs 0.1 % fast.
+func (r *receiver) subscribedWithin(period time.Duration, now time.Time) bool {
+	return len(r.subscriptions) > 0 && max(now.Sub(r.subscriptions[0].since), 0) < period-period/1000
+}
+
+// forgetSilent removes the publishers that have sent nothing for too long, and reports OriginLost if their last
+// messages may be lost. Time without a connection does not count: no frame can arrive then, and the publishers'
+// sequence numbers are needed to recognize duplicates in a replay.
+func (r *receiver) forgetSilent() {
+	now := time.Now()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.down {
+		return
+	}
+	for name, incarnations := range r.peers {
+		r.peers[name] = slices.DeleteFunc(incarnations, func(from *incarnation) bool {
+			if silence := r.silence(from); now.Sub(from.heard) < silence || now.Sub(r.upSince) < silence {
+				return false
+			}
+			if from.missed = !from.left && !from.resting; from.missed && from.next > 1 && r.mayHaveLostEnd(from) {
+				r.report(Gap{Reason: OriginLost, Origin: from.origin, From: from.next})
+			}
+			if !from.left {
+				r.remember(from)
+			}
+			return true
+		})
+		if len(r.peers[name]) == 0 {
+			delete(r.peers, name)
+		}
+	}
+}
+
+// silence returns how long a publisher may send nothing before it counts as gone.
+func (r *receiver) silence(from *incarnation) time.Duration {
+	return max(3*from.interval, 10*r.bus.options.Heartbeat)
+}
+
+// mayHaveLostEnd reports whether the last messages of a vanished publisher may be lost. They may if the transport can
+// lose frames silently, or if this node has reconnected since the publisher's last frame. A reconnect can mean a
+// failover: the new server may lack those messages, or the publisher may have sent them to the old server. Only a later
+// frame of the publisher would reveal that loss.
+func (r *receiver) mayHaveLostEnd(from *incarnation) bool {
+	return !r.bus.capabilities.Signals || from.heard.Before(r.upSince)
+}
+
+// maxDormant limits how many inactive publishers a topic remembers. A forgotten publisher that returns counts as new,
+// which may cause a NewOrigin gap.
+const maxDormant = 1024
+
+// remember saves an inactive publisher's sequence number, so that its return causes no NewOrigin gap. If the table is
+// full, remember evicts the publisher that has been inactive longest.
+func (r *receiver) remember(from *incarnation) {
+	if len(r.dormant) >= maxDormant {
+		oldest := slices.MinFunc(slices.Collect(maps.Values(r.dormant)), func(a, b *incarnation) int { return a.heard.Compare(b.heard) })
+		delete(r.dormant, oldest.peerID)
+	}
+	r.dormant[from.peerID] = from
+}
