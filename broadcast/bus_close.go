@@ -32,13 +32,13 @@ func (b *Bus) Close(ctx context.Context) error {
 		return b.closeErr
 	}
 	defer close(b.closed)
-	lanes := b.closeLanes()
-	b.stopBeating()
+	senders := b.closeSenders()
+	b.stopHeartbeats()
 	for _, r := range reloaders {
 		r.cancel()
 	}
 	failures := []error{b.Flush(ctx)}
-	b.sayGoodbye(ctx, lanes)
+	b.sayGoodbye(ctx, senders)
 	b.stopSending()
 	for _, s := range subscriptions { // one at a time, so that Handler.Closed callbacks do not overlap
 		failures = append(failures, s.Close(ctx))
@@ -46,7 +46,7 @@ func (b *Bus) Close(ctx context.Context) error {
 	for _, r := range reloaders {
 		failures = append(failures, r.close(ctx))
 	}
-	failures = append(failures, b.options.Transport.Close(ctx), b.awaitRest(ctx, lanes))
+	failures = append(failures, b.options.Transport.Close(ctx), b.awaitSenders(ctx, senders))
 	if b.ownTelemetry != nil {
 		failures = append(failures, b.ownTelemetry.Close())
 	}
@@ -60,40 +60,40 @@ func (b *Bus) isClosing() bool {
 	return b.closing
 }
 
-func (b *Bus) closeLanes() []*lane {
-	// b.closing is already set, so no lane is created during this loop.
-	var lanes []*lane
-	for _, l := range b.lanes.Range {
-		l.(*lane).close()
-		lanes = append(lanes, l.(*lane))
+func (b *Bus) closeSenders() []*sender {
+	// b.closing is already set, so no sender is created during this loop.
+	var senders []*sender
+	for _, s := range b.senders.Range {
+		s.(*sender).close()
+		senders = append(senders, s.(*sender))
 	}
-	return lanes
+	return senders
 }
 
 // goodbyeTimeout limits how long Close tries to tell the other nodes that this node is leaving. It is short, because a
 // lost goodbye only makes those nodes report a gap (possibly missed messages) to their subscribers.
 const goodbyeTimeout = time.Second
 
-func (b *Bus) sayGoodbye(ctx context.Context, lanes []*lane) {
+func (b *Bus) sayGoodbye(ctx context.Context, senders []*sender) {
 	ctx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
 	defer cancel()
 	var group sync.WaitGroup
-	for _, l := range lanes {
+	for _, s := range senders {
 		group.Go(func() {
-			if background.Wait(ctx, l.quiet) == nil { // the goodbye must be the topic's last frame
-				l.sendHeartbeat(ctx, true)
+			if background.Wait(ctx, s.drained) == nil { // the goodbye must be the topic's last frame
+				s.sendHeartbeat(ctx, true)
 			}
 		})
 	}
 	group.Wait()
 }
 
-// awaitRest waits until all sending goroutines have ended. The transport is already closed, so they end soon.
-func (b *Bus) awaitRest(ctx context.Context, lanes []*lane) error {
+// awaitSenders waits until all sending goroutines have ended. The transport is already closed, so they end soon.
+func (b *Bus) awaitSenders(ctx context.Context, senders []*sender) error {
 	return plumbing.Within(ctx, "broadcast: a frame is still being sent", func() {
-		for _, l := range lanes {
-			<-l.quiet
+		for _, s := range senders {
+			<-s.drained
 		}
-		b.running.Wait() // safe: all lanes are closed and idle, so none can start another goroutine
+		b.running.Wait() // safe: all senders are closed and idle, so none can start another goroutine
 	})
 }

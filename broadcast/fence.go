@@ -182,18 +182,18 @@ func (r *receiver) fenceTransport(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for from, highest := range held {
-		r.giveUp(from, highest)
+		r.skipMissing(from, highest)
 	}
 	return nil
 }
 
 // highestHeld returns the highest held-back sequence number of each publisher that has out-of-order messages.
-func (r *receiver) highestHeld() map[*incarnation]uint64 {
+func (r *receiver) highestHeld() map[*originState]uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	highest := make(map[*incarnation]uint64)
-	for _, incarnations := range r.peers {
-		for _, from := range incarnations {
+	highest := make(map[*originState]uint64)
+	for _, epochs := range r.origins {
+		for _, from := range epochs {
 			if len(from.held) > 0 {
 				highest[from] = slices.Max(slices.Collect(maps.Keys(from.held)))
 			}

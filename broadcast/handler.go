@@ -40,7 +40,7 @@ func (s *Subscription) run() {
 				s.failed(s.ctx, "broadcast: handler failed", &panicError{ending})
 			}
 		}
-		s.bus.forget(s)
+		s.bus.removeSubscription(s)
 		close(s.done)
 	}()
 	for {

@@ -9,9 +9,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// A queue holds the messages and gaps that wait for one subscription's handler. Pushing never blocks: a message that
-// does not fit is dropped, and an Overflow gap takes its place.
-type queue struct {
+// A handlerQueue holds the messages and gaps that wait for one subscription's handler. Pushing never blocks: a message
+// that does not fit is dropped, and an Overflow gap takes its place.
+type handlerQueue struct {
 	mu      sync.Mutex
 	filled  sync.Cond
 	ring    []item
@@ -24,8 +24,8 @@ type queue struct {
 	maxMessages, maxBytes int
 	overflowing           bool
 
-	down bool // the transport's last report was that the connection is down
-	owed bool // the bus found a loss while down, so the gap that ends the outage must have MustFlush, not Resumed
+	down          bool // the transport's last report was that the connection is down
+	lostWhileDown bool // the bus found a loss while down, so the gap that ends the outage must have MustFlush, not Resumed
 
 	targets []mergeTarget     // at most one for each reason, in queue order
 	newest  map[string]uint64 // by origin: the position of its last waiting message, if a target preceded that message
@@ -45,27 +45,27 @@ type item struct {
 	gap     Gap
 }
 
-func newQueue(maxMessages, maxBytes int) *queue {
-	q := &queue{maxMessages: maxMessages, maxBytes: maxBytes}
+func newHandlerQueue(maxMessages, maxBytes int) *handlerQueue {
+	q := &handlerQueue{maxMessages: maxMessages, maxBytes: maxBytes}
 	q.filled.L = &q.mu
 	return q
 }
 
-// A fate is the result of pushMessage.
-type fate uint8
+// A pushResult is the result of pushMessage.
+type pushResult uint8
 
 const (
-	kept       fate = iota
-	overflowed      // dropped, and a new Overflow gap was queued in its place
-	dropped         // dropped, and an earlier Overflow gap covers it
+	accepted   pushResult = iota
+	overflowed            // dropped, and a new Overflow gap was queued in its place
+	dropped               // dropped, and an earlier Overflow gap covers it
 )
 
 // pushMessage adds a message, if there is room.
-func (q *queue) pushMessage(m Message) fate {
+func (q *handlerQueue) pushMessage(m Message) pushResult {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.closed {
-		return kept
+		return accepted
 	}
 	// After an overflow, keep dropping until half the queue is free. The subscriber must reload its state anyway, and
 	// one long gap costs fewer reloads than single messages that alternate with gaps.
@@ -77,7 +77,7 @@ func (q *queue) pushMessage(m Message) fate {
 	}
 	if q.messages >= q.maxMessages || q.messages > 0 && q.bytes+len(m.Payload) > q.maxBytes {
 		q.overflowing = true
-		q.pushLocked(q.inState(Gap{Reason: Overflow, Topic: m.Topic}))
+		q.appendGap(q.openIfDown(Gap{Reason: Overflow, Topic: m.Topic}))
 		return overflowed
 	}
 	q.messages++
@@ -87,12 +87,12 @@ func (q *queue) pushMessage(m Message) fate {
 	}
 	q.lastMessage = q.end()
 	q.append(item{message: m})
-	return kept
+	return accepted
 }
 
 // pop waits for the next item and removes it. Calling pop also signals that the handler has finished the previous item.
 // pop reports false if the queue is closed.
-func (q *queue) pop() (item, bool) {
+func (q *handlerQueue) pop() (item, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.handling = false
@@ -128,9 +128,9 @@ func (q *queue) pop() (item, bool) {
 	return next, true
 }
 
-func (q *queue) at(i int) *item { return &q.ring[(q.head+i)%len(q.ring)] }
+func (q *handlerQueue) at(i int) *item { return &q.ring[(q.head+i)%len(q.ring)] }
 
-func (q *queue) append(i item) {
+func (q *handlerQueue) append(i item) {
 	if q.count == len(q.ring) {
 		larger := make([]item, max(16, 2*len(q.ring)))
 		n := copy(larger, q.ring[q.head:])
@@ -149,7 +149,7 @@ func (q *queue) append(i item) {
 // the handler reaches that position (a mark). Merging gaps lowers end, but never below a mark, which the handler could
 // then not reach. The gaps before a mark were merged when they were pushed, so a later merge only undoes a later
 // append.
-func (q *queue) end() uint64 { return q.popped + uint64(q.count) }
+func (q *handlerQueue) end() uint64 { return q.popped + uint64(q.count) }
 
 // A mark is a position in the queue. Fence waits until the handler has processed all items before the mark.
 type mark struct {
@@ -163,7 +163,7 @@ const afterTrailing = math.MaxUint64
 // mark returns a channel that is closed when the handler has finished all items that are queued now. It returns nil if
 // the handler is already idle. It fails while the connection is down, because the gap that makes the subscriber reload
 // is not queued yet.
-func (q *queue) mark() (<-chan struct{}, error) {
+func (q *handlerQueue) mark() (<-chan struct{}, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	after := q.end()
@@ -184,7 +184,7 @@ func (q *queue) mark() (<-chan struct{}, error) {
 }
 
 // close discards the queued items, and makes pop return false.
-func (q *queue) close() {
+func (q *handlerQueue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = true

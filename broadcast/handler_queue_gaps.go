@@ -16,23 +16,23 @@ type mergeTarget struct {
 }
 
 // pushState queues a gap from the transport, and records whether the connection is down.
-func (q *queue) pushState(gap Gap) {
+func (q *handlerQueue) pushState(gap Gap) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.pushTrailing() // a closed gap must not follow an open one during the outage
 	q.down = gap.Open
 	if !gap.Open {
-		if q.owed && gap.Reason == Resumed {
+		if q.lostWhileDown && gap.Reason == Resumed {
 			gap.Reason = Reconnect // the replay was complete, but the bus found another loss during the outage
 		}
-		q.owed = false
+		q.lostWhileDown = false
 	}
-	q.pushLocked(gap)
+	q.appendGap(gap)
 }
 
 // pushGap queues a gap that the bus has detected. While the connection is down, the gap is queued as open, because a
 // closed gap would mean that the connection is up. The gap that ends the outage then has MustFlush instead.
-func (q *queue) pushGap(gap Gap) { q.pushLoss(gap, anyTime) }
+func (q *handlerQueue) pushGap(gap Gap) { q.pushLoss(gap, anyTime) }
 
 // A lossTime says when the missing messages of a gap were sent.
 type lossTime uint8
@@ -43,13 +43,13 @@ const (
 )
 
 // pushLoss is pushGap for a caller that may know when the missing messages were sent.
-func (q *queue) pushLoss(gap Gap, sent lossTime) {
+func (q *handlerQueue) pushLoss(gap Gap, sent lossTime) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	gap = q.inState(gap)
+	gap = q.openIfDown(gap)
 	position, ok := q.targetOf(gap)
 	if !ok {
-		q.pushLocked(gap)
+		q.appendGap(gap)
 		return
 	}
 	waiting := &q.at(int(position - q.popped)).gap
@@ -60,16 +60,16 @@ func (q *queue) pushLoss(gap Gap, sent lossTime) {
 	}
 }
 
-func (q *queue) inState(gap Gap) Gap {
+func (q *handlerQueue) openIfDown(gap Gap) Gap {
 	if q.down {
-		gap.Open, q.owed = true, true
+		gap.Open, q.lostWhileDown = true, true
 	}
 	return gap
 }
 
 // targetOf returns the position of the waiting gap into which a publisher's gap may merge. The gap must not pass a
 // message of its publisher, because a handler gets it between that publisher's earlier and later messages.
-func (q *queue) targetOf(gap Gap) (position uint64, ok bool) {
+func (q *handlerQueue) targetOf(gap Gap) (position uint64, ok bool) {
 	if gap.Open || gap.Origin == "" {
 		return 0, false
 	}
@@ -82,7 +82,7 @@ func (q *queue) targetOf(gap Gap) (position uint64, ok bool) {
 }
 
 // merges reports whether the gaps of different publishers merge if they have this reason.
-func (q *queue) merges(reason Reason) bool {
+func (q *handlerQueue) merges(reason Reason) bool {
 	switch reason {
 	case SeqHole, NewOrigin, EpochChanged:
 		return true
@@ -96,19 +96,19 @@ func (q *queue) merges(reason Reason) bool {
 
 // pushTrailing repeats the merged gaps that have passed a message, as one gap. Such a message may be older than the
 // missing ones, and would overwrite the reloaded state. The gap is queued late, so that it covers many merges.
-func (q *queue) pushTrailing() {
+func (q *handlerQueue) pushTrailing() {
 	if q.trailing.Reason == 0 {
 		return
 	}
-	q.pushLocked(q.trailing)
+	q.appendGap(q.trailing)
 	q.trailing = Gap{}
 	if last := len(q.marks) - 1; last >= 0 && q.marks[last].after == afterTrailing {
 		q.marks[last].after = q.end()
 	}
 }
 
-// pushLocked appends a gap.
-func (q *queue) pushLocked(gap Gap) {
+// appendGap appends a gap.
+func (q *handlerQueue) appendGap(gap Gap) {
 	if q.closed {
 		return
 	}
@@ -118,7 +118,7 @@ func (q *queue) pushLocked(gap Gap) {
 }
 
 // updateTargets records that the queue ends with a new gap.
-func (q *queue) updateTargets() {
+func (q *handlerQueue) updateTargets() {
 	last, position := q.at(q.count-1).gap, q.end()-1
 	if last.Open {
 		q.targets = nil
@@ -134,7 +134,7 @@ func (q *queue) updateTargets() {
 }
 
 // limitGaps merges the last gaps while the queue holds more than maxGaps. It never drops a gap.
-func (q *queue) limitGaps() {
+func (q *handlerQueue) limitGaps() {
 	for q.count-q.messages > maxGaps {
 		last, before := q.at(q.count-1), q.at(q.count-2)
 		if before.gap.Reason == 0 || !before.gap.Open && last.gap.Open {

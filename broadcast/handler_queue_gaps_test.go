@@ -33,7 +33,7 @@ func TestGapMergesIntoAWaitingGap(t *testing.T) {
 		"reload has begun":          {steps: "seq_hole:a a pop seq_hole:b", want: "a seq_hole:b"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			q := newQueue(100, 1<<20)
+			q := newHandlerQueue(100, 1<<20)
 			q.replays = c.replays
 			for step := range strings.FieldsSeq(c.steps) {
 				switch reason, origin, isGap := strings.Cut(step, ":"); {
@@ -65,7 +65,7 @@ func TestGapMergesIntoAWaitingGap(t *testing.T) {
 }
 
 func TestGapAfterCloseIsIgnored(t *testing.T) {
-	q := newQueue(1, 1)
+	q := newHandlerQueue(1, 1)
 	q.pushGap(Gap{Reason: SeqHole, Origin: "a"})
 	q.close()
 	q.pushGap(Gap{Reason: SeqHole, Origin: "b"})
@@ -84,7 +84,7 @@ func TestMergedGapsKeepACopyCurrent(t *testing.T) {
 	}
 	for seed := range uint64(100) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		q := newQueue(1000, 1<<20)
+		q := newHandlerQueue(1000, 1<<20)
 		var latest, copied [publishers]uint64
 		var fences []fence
 		handle := func() {
@@ -150,7 +150,7 @@ func TestOlderMessageDoesNotOutlastAMergedGap(t *testing.T) {
 	for seed := range uint64(100) {
 		virtualtime.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
-			q := newQueue(1000, 1<<20)
+			q := newHandlerQueue(1000, 1<<20)
 			var latest, copied uint64
 			var fences []fence
 			items, finished := make(chan item), make(chan struct{})
@@ -222,7 +222,7 @@ func TestOlderMessageDoesNotOutlastAMergedGap(t *testing.T) {
 func BenchmarkMergeGap(b *testing.B) {
 	for _, messages := range []int{10, 100_000} {
 		b.Run(fmt.Sprint("messages=", messages), func(b *testing.B) {
-			q := newQueue(messages, 1<<20)
+			q := newHandlerQueue(messages, 1<<20)
 			q.pushGap(Gap{Reason: SeqHole, Origin: "a"})
 			for range messages {
 				q.pushMessage(Message{Origin: "a"})

@@ -7,7 +7,7 @@ import (
 )
 
 // tryPop takes the next item, if there is one.
-func tryPop(q *queue) (item, bool) {
+func tryPop(q *handlerQueue) (item, bool) {
 	q.mu.Lock()
 	empty := q.count == 0
 	q.mu.Unlock()
@@ -17,7 +17,7 @@ func tryPop(q *queue) (item, bool) {
 	return q.pop()
 }
 
-func contents(q *queue) []string {
+func contents(q *handlerQueue) []string {
 	var items []string
 	for i, ok := tryPop(q); ok; i, ok = tryPop(q) {
 		if i.gap.Reason != 0 {
@@ -30,7 +30,7 @@ func contents(q *queue) []string {
 }
 
 func TestQueueOverflow(t *testing.T) {
-	q := newQueue(4, 1<<20)
+	q := newHandlerQueue(4, 1<<20)
 	for n := range uint64(10) {
 		q.pushMessage(Message{Seq: n})
 	}
@@ -40,7 +40,7 @@ func TestQueueOverflow(t *testing.T) {
 		t.Error("a message was taken while the queue was more than half full")
 	}
 	q.pop()
-	if q.pushMessage(Message{Seq: 11}) != kept {
+	if q.pushMessage(Message{Seq: 11}) != accepted {
 		t.Error("a message was dropped although half the queue was free")
 	}
 	if got, want := contents(q), []string{"2", "3", "overflow", "reconnect", "11"}; !slices.Equal(got, want) {
@@ -49,8 +49,8 @@ func TestQueueOverflow(t *testing.T) {
 }
 
 func TestQueueIsBoundedByBytes(t *testing.T) {
-	q := newQueue(1000, 100)
-	if q.pushMessage(Message{Payload: make([]byte, 1000)}) != kept {
+	q := newHandlerQueue(1000, 100)
+	if q.pushMessage(Message{Payload: make([]byte, 1000)}) != accepted {
 		t.Error("a message larger than the queue was not taken although the queue was empty")
 	}
 	if q.pushMessage(Message{Payload: make([]byte, 1)}) != overflowed {
@@ -63,7 +63,7 @@ func TestQueueIsBoundedByBytes(t *testing.T) {
 }
 
 func TestQueueMergesGaps(t *testing.T) {
-	q := newQueue(10, 1<<20)
+	q := newHandlerQueue(10, 1<<20)
 	for range 10 * maxGaps {
 		q.pushGap(Gap{Reason: SeqHole, Origin: "a", From: 1, To: 2})
 		q.pushState(Gap{Reason: Reconnect, Open: true})
@@ -109,7 +109,7 @@ func TestLossWhileDown(t *testing.T) {
 		closes Reason
 		want   Reason
 	}{{false, Resumed, Resumed}, {true, Resumed, Reconnect}, {true, Trimmed, Trimmed}} {
-		q := newQueue(10, 1<<20)
+		q := newHandlerQueue(10, 1<<20)
 		q.pushState(Gap{Reason: Reconnect, Open: true})
 		if c.found {
 			q.pushGap(hole)
@@ -134,7 +134,7 @@ func TestLossWhileDown(t *testing.T) {
 }
 
 func TestQueueGrowsAndWraps(t *testing.T) {
-	q := newQueue(1000, 1<<20)
+	q := newHandlerQueue(1000, 1<<20)
 	next := uint64(0)
 	for n := range uint64(500) {
 		q.pushMessage(Message{Seq: n})
@@ -154,7 +154,7 @@ func TestQueueGrowsAndWraps(t *testing.T) {
 }
 
 func BenchmarkQueue(b *testing.B) {
-	q := newQueue(1000, 1<<20)
+	q := newHandlerQueue(1000, 1<<20)
 	m := Message{Payload: make([]byte, 200)}
 	b.ReportAllocs()
 	for b.Loop() {

@@ -35,10 +35,10 @@ func (r *receiver) presence() []Presence {
 			Origin: r.bus.options.Origin, Epoch: r.bus.epoch, Since: r.subscriptions[0].since, Heard: now,
 		})
 	}
-	for _, incarnations := range r.peers {
-		for _, i := range incarnations {
-			if i.listening && !i.left && !r.bus.isOwn([]byte(i.origin), i.epoch) {
-				present = append(present, Presence{Origin: i.origin, Epoch: i.epoch, Since: i.since, Heard: i.heard})
+	for _, epochs := range r.origins {
+		for _, i := range epochs {
+			if i.subscribed && !i.left && !r.bus.isOwn([]byte(i.origin), i.epoch) {
+				present = append(present, Presence{Origin: i.origin, Epoch: i.epoch, Since: i.firstFrame, Heard: i.lastFrame})
 			}
 		}
 	}

@@ -31,9 +31,9 @@ import (
 // If the outcome is unknown, the error wraps [ErrUndelivered] and the error of the context or the transport. If the
 // message was not sent, the error is [ErrOutboxFull], [ErrTooLarge], [ErrInvalidMessage] or [ErrClosed].
 func (b *Bus) Publish(ctx context.Context, m Message) error {
-	ctx, span, l, err := b.prepare(ctx, &m)
+	ctx, span, s, err := b.prepare(ctx, &m)
 	if err == nil {
-		err = l.publish(ctx, &m)
+		err = s.publish(ctx, &m)
 	}
 	if err == nil {
 		b.counters.published.Add(1)
@@ -50,9 +50,9 @@ func (b *Bus) Publish(ctx context.Context, m Message) error {
 //
 // If the message was not queued, the error is [ErrOutboxFull], [ErrTooLarge], [ErrInvalidMessage] or [ErrClosed].
 func (b *Bus) Enqueue(ctx context.Context, m Message) error {
-	_, span, l, err := b.prepare(ctx, &m)
+	_, span, s, err := b.prepare(ctx, &m)
 	if err == nil {
-		err = l.enqueue(&m, span, receipt.Of(ctx))
+		err = s.enqueue(&m, span, receipt.Of(ctx))
 	}
 	if err != nil {
 		span.End(err)
@@ -62,14 +62,14 @@ func (b *Bus) Enqueue(ctx context.Context, m Message) error {
 	return nil
 }
 
-// prepare starts the publish span, validates the message, and adds its time and trace headers. It returns the lane that
-// sends the message's topic.
-func (b *Bus) prepare(ctx context.Context, m *Message) (_ context.Context, span telemetry.Publish, l *lane, err error) {
-	if known, ok := b.lanes.Load(m.Topic); ok {
-		l = known.(*lane)
-		m.Topic = l.topic
+// prepare starts the publish span, validates the message, and adds its time and trace headers. It returns the sender
+// that sends the message's topic.
+func (b *Bus) prepare(ctx context.Context, m *Message) (_ context.Context, span telemetry.Publish, s *sender, err error) {
+	if known, ok := b.senders.Load(m.Topic); ok {
+		s = known.(*sender)
+		m.Topic = s.topic
 	} else {
-		// The lane and the telemetry retain the topic, but the caller may reuse the string's memory.
+		// The sender and the telemetry retain the topic, but the caller may reuse the string's memory.
 		m.Topic = strings.Clone(m.Topic)
 	}
 	ctx, span = b.telemetry.Load().StartPublish(ctx, b.destination(m.Topic), 1)
@@ -81,109 +81,109 @@ func (b *Bus) prepare(ctx context.Context, m *Message) (_ context.Context, span 
 	m.Headers = span.Headers(m.Headers, func(headers map[string]string) bool {
 		traced := Message{Topic: m.Topic, Type: m.Type, Headers: headers, Payload: m.Payload}
 		size := recordSizeHint(&traced)
-		return validateMessage(&traced) == nil && (size <= fitsAnywhere || size <= b.MaxPayload(m.Topic)+maxRecordLead)
+		return validateMessage(&traced) == nil && (size <= fitsAnywhere || size <= b.MaxPayload(m.Topic)+maxRecordHeader)
 	})
-	if l == nil {
-		l, err = b.lane(m.Topic)
+	if s == nil {
+		s, err = b.senderFor(m.Topic)
 	}
-	return ctx, span, l, err
+	return ctx, span, s, err
 }
 
 // publish sends a message and waits until the broker has accepted it.
-func (l *lane) publish(ctx context.Context, m *Message) error {
+func (s *sender) publish(ctx context.Context, m *Message) error {
 	if ctx.Err() != nil {
 		// Fail before the message gets a sequence number. Subscribers would report an unused number as a gap.
-		return l.undelivered(background.Cause(ctx))
+		return s.undelivered(background.Cause(ctx))
 	}
 	buffer := buffers.Records.GetSized(recordSizeHint(m))
 	record := appendRecord((*buffer)[:0], m)
-	if err := l.admit(record); err != nil {
+	if err := s.reserve(record); err != nil {
 		buffers.Records.Put(buffer, record)
 		return err
 	}
-	l.mu.Lock()
+	s.mu.Lock()
 	switch {
-	case l.closed:
-		l.mu.Unlock()
-		l.bus.outbox.release(1, len(record))
+	case s.closed:
+		s.mu.Unlock()
+		s.bus.outbox.release(1, len(record))
 		buffers.Records.Put(buffer, record)
 		return ErrClosed
-	case !l.busy:
-		l.busy = true
-		l.sequence++
-		m.Seq = l.sequence
-		l.mu.Unlock()
-		err := l.sendAlone(ctx, m.Seq, record)
+	case !s.busy:
+		s.busy = true
+		s.sequence++
+		m.Seq = s.sequence
+		s.mu.Unlock()
+		err := s.sendInline(ctx, m.Seq, record)
 		buffers.Records.Put(buffer, record)
 		return err
 	default:
-		o := l.outgoing(record)
-		o.done = make(chan error, 1)
-		l.queue.pushBack(o)
-		l.mu.Unlock()
-		err := l.await(ctx, o)
+		queued := s.newQueuedMessage(record)
+		queued.done = make(chan error, 1)
+		s.queue.pushBack(queued)
+		s.mu.Unlock()
+		err := s.await(ctx, queued)
 		if err == nil {
-			m.Seq = o.seq
-			buffers.Records.Put(buffer, record) // after an error, the lane may still be sending the record
+			m.Seq = queued.seq
+			buffers.Records.Put(buffer, record) // after an error, the sender may still be sending the record
 		}
 		return err
 	}
 }
 
 // enqueue adds a message to the send queue and returns at once. span ends when the message is sent or dropped.
-func (l *lane) enqueue(m *Message, span telemetry.Publish, finished receipt.Func) error {
+func (s *sender) enqueue(m *Message, span telemetry.Publish, finished receipt.Func) error {
 	record := appendRecord(make([]byte, 0, recordSizeHint(m)), m)
-	if err := l.admit(record); err != nil {
+	if err := s.reserve(record); err != nil {
 		return err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closed {
-		l.bus.outbox.release(1, len(record))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		s.bus.outbox.release(1, len(record))
 		return ErrClosed
 	}
-	o := l.outgoing(record)
-	o.span, o.payload, o.receipt = span, len(m.Payload), finished
-	l.queue.pushBack(o)
-	l.startLocked()
+	queued := s.newQueuedMessage(record)
+	queued.span, queued.payloadSize, queued.receipt = span, len(m.Payload), finished
+	s.queue.pushBack(queued)
+	s.startLocked()
 	return nil
 }
 
-// sendAlone sends one message on the publisher's goroutine, which saves a hand-off to another goroutine. The caller has
-// set l.busy, and sendAlone releases the lane.
+// sendInline sends one message on the publisher's goroutine, which saves a hand-off to another goroutine. The caller
+// has set s.busy, and sendInline releases the sender.
 //
 // The message already has its sequence number, and subscribers would report a missing number as a gap. So if the broker
 // is unavailable or ctx ends, a background goroutine keeps retrying the frame.
-func (l *lane) sendAlone(ctx context.Context, first uint64, record []byte) error {
+func (s *sender) sendInline(ctx context.Context, first uint64, record []byte) error {
 	buffer := buffers.Frames.Get()
-	frame := appendDataStart(append((*buffer)[:0], l.dataLead...), first, 1)
-	frame = l.seal(appendSizedRecord(frame, record))
+	frame := appendDataStart(append((*buffer)[:0], s.dataHeader...), first, 1)
+	frame = s.seal(appendSizedRecord(frame, record))
 	sending, cancel := context.WithTimeout(ctx, sendTimeout)
-	err := l.send(sending, Frame{Topic: l.topic, Data: frame})
+	err := s.send(sending, Frame{Topic: s.topic, Data: frame})
 	cancel()
 	if err != nil && retryable(err) {
-		o := l.outgoing(record)
+		queued := s.newQueuedMessage(record)
 		// The caller reuses the record's buffer, so drop the reference. The retry needs only the frame.
-		o.record, o.done, o.tried = nil, make(chan error, 1), true
+		queued.record, queued.done, queued.tried = nil, make(chan error, 1), true
 		repeat := func(failure error) {
-			l.bus.running.Go(func() {
-				l.deliver(Frame{Topic: l.topic, Data: frame}, first, []*outgoing{o}, failure)
+			s.bus.running.Go(func() {
+				s.sendWithRetries(Frame{Topic: s.topic, Data: frame}, first, []*queuedMessage{queued}, failure)
 				buffers.Frames.Put(buffer, frame)
-				l.run()
+				s.sendQueued()
 			})
 		}
 		if ctx.Err() == nil {
 			repeat(err)
-			return l.await(ctx, o)
+			return s.await(ctx, queued)
 		}
 		repeat(errInterrupted)
 	} else {
-		l.bus.outbox.release(1, len(record))
+		s.bus.outbox.release(1, len(record))
 		if errors.Is(err, ErrTooLarge) {
-			l.takeBack(first, 1)
+			s.reuseSequence(first, 1)
 		}
-		l.news()
-		l.yield()
+		s.frameFinished()
+		s.release()
 		buffers.Frames.Put(buffer, frame)
 	}
 	if err == nil {
@@ -192,76 +192,77 @@ func (l *lane) sendAlone(ctx context.Context, first uint64, record []byte) error
 	if ctx.Err() != nil && !errors.Is(err, background.Cause(ctx)) {
 		err = plumbing.Overdue(ctx, err)
 	}
-	return l.undelivered(err)
+	return s.undelivered(err)
 }
 
 // await waits until a queued message has been sent or has failed, or until ctx ends.
-func (l *lane) await(ctx context.Context, o *outgoing) error {
+func (s *sender) await(ctx context.Context, queued *queuedMessage) error {
 	select {
-	case err := <-o.done:
+	case err := <-queued.done:
 		return err
 	case <-ctx.Done():
 	}
-	l.mu.Lock()
-	o.gone = true
-	l.dropIfAbandonedLocked(o)
-	trouble := l.trouble
-	l.mu.Unlock()
+	s.mu.Lock()
+	queued.abandoned = true
+	s.dropIfAbandonedLocked(queued)
+	trouble := s.retryErr
+	s.mu.Unlock()
 	select {
-	case err := <-o.done:
+	case err := <-queued.done:
 		return err
 	default:
 	}
-	return l.undelivered(plumbing.Overdue(ctx, trouble))
+	return s.undelivered(plumbing.Overdue(ctx, trouble))
 }
 
-// run sends the queued messages, and any heartbeat that is due, until the queue is empty. It then releases the lane.
-func (l *lane) run() {
-	var batch []*outgoing
+// sendQueued sends the queued messages, and any heartbeat that is due, until the queue is empty. It then releases the
+// sender.
+func (s *sender) sendQueued() {
+	var batch []*queuedMessage
 	buffer := buffers.Frames.Get()
 	frame := *buffer
 	for {
-		l.sendHeartbeat(l.bus.beating, false)
+		s.sendHeartbeat(s.bus.heartbeats, false)
 		var first uint64
-		if batch, first = l.take(batch[:0]); batch == nil {
+		if batch, first = s.takeBatch(batch[:0]); batch == nil {
 			buffers.Frames.Put(buffer, frame)
 			return
 		}
-		frame = appendDataStart(append(frame[:0], l.dataLead...), first, len(batch))
-		for _, o := range batch {
-			frame = appendSizedRecord(frame, o.record)
+		frame = appendDataStart(append(frame[:0], s.dataHeader...), first, len(batch))
+		for _, queued := range batch {
+			frame = appendSizedRecord(frame, queued.record)
 		}
-		frame = l.seal(frame)
-		l.deliver(Frame{Topic: l.topic, Data: frame}, first, batch, nil)
+		frame = s.seal(frame)
+		s.sendWithRetries(Frame{Topic: s.topic, Data: frame}, first, batch, nil)
 	}
 }
 
-// seal completes a frame with its trailer and checksum. The caller must have set l.busy.
-func (l *lane) seal(frame []byte) []byte {
-	frame = binary.AppendUvarint(frame, uint64(time.Since(l.settled).Microseconds()))
-	return seal(binary.AppendUvarint(frame, l.bus.capabilities.database))
+// seal completes a frame with its trailer and checksum. The caller must have set s.busy.
+func (s *sender) seal(frame []byte) []byte {
+	frame = binary.AppendUvarint(frame, uint64(time.Since(s.lastFinished).Microseconds()))
+	return seal(binary.AppendUvarint(frame, s.bus.capabilities.database))
 }
 
 // send passes a frame to the transport, and records the result for Bus.SendError. It does not record a failure if ctx
 // ended within slowSend, which says nothing about the broker. If the transport does not echo frames, send also delivers
 // the frame to this bus's own subscriptions.
-func (l *lane) send(ctx context.Context, frame Frame) error {
+func (s *sender) send(ctx context.Context, frame Frame) error {
 	began := time.Now()
-	err := l.bus.options.Transport.Send(ctx, frame)
+	err := s.bus.options.Transport.Send(ctx, frame)
 	if err != nil && ctx.Err() != nil && time.Since(began) < slowSend {
 		return err
 	}
 	if err == nil || errors.Is(err, ErrTooLarge) {
-		l.sendErr.Store(nil)
+		s.sendErr.Store(nil)
 	} else {
-		l.sendErr.Store(new(err))
+		s.sendErr.Store(new(err))
 	}
 	if err != nil {
-		l.bus.counters.sendErrors.Add(1)
+		s.bus.counters.sendErrors.Add(1)
 		return err
 	}
-	l.bus.counters.framesSent.Add(1)
-	l.bus.loopBack(frame)
+	s.bus.counters.framesSent.Add(1)
+	s.bus.loopBack(frame)
 	return nil
 }
 

@@ -36,25 +36,25 @@ func (r *receiver) Frame(data []byte) {
 	if own && r.receiveOwn == 0 {
 		return
 	}
-	from := r.incarnation(&f, now)
-	from.heard = now
-	from.settled = now.Add(-f.quiet)
+	from := r.originOf(&f, now)
+	from.lastFrame = now
+	from.sentBefore = now.Add(-f.idle)
 	if f.kind == kindHeartbeat {
 		if !own {
 			r.detectOutage(from, &f, now)
 		}
-		r.heartbeat(from, &f, now)
+		r.receiveHeartbeat(from, &f, now)
 		return
 	}
 	from.resting = false
 	for n := f.first; n < f.first+uint64(f.count); n++ {
 		record, err := f.next()
 		if err != nil {
-			r.report(Gap{Reason: Unreadable, Origin: from.origin})
+			r.reportGap(Gap{Reason: Unreadable, Origin: from.origin})
 			r.bus.counters.refused(err)
 			return
 		}
-		r.record(from, n, record, now)
+		r.receiveRecord(from, n, record, now)
 	}
 }
 
@@ -67,19 +67,19 @@ func (r *receiver) refuse(err error) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.report(Gap{Reason: Unreadable})
+	r.reportGap(Gap{Reason: Unreadable})
 }
 
-// record handles message number n of a publisher. It drops a duplicate, and delivers the next expected message. If
-// earlier messages are missing, an ordered transport has lost them, so record reports a gap first. On other transports
-// it holds the message back until they arrive.
-func (r *receiver) record(from *incarnation, n uint64, record []byte, now time.Time) {
+// receiveRecord handles message number n of a publisher. It drops a duplicate, and delivers the next expected message.
+// If earlier messages are missing, an ordered transport has lost them, so receiveRecord reports a gap first. On other
+// transports it holds the message back until they arrive.
+func (r *receiver) receiveRecord(from *originState, n uint64, record []byte, now time.Time) {
 	verdict := from.place(n)
 	if verdict == ahead && r.bus.capabilities.Ordered {
-		r.giveUp(from, n)
+		r.skipMissing(from, n)
 		verdict = from.place(n)
 	} else if verdict == ahead && n-from.next >= maxHeld {
-		r.giveUp(from, n-maxHeld+1)
+		r.skipMissing(from, n-maxHeld+1)
 		verdict = from.place(n)
 	}
 	switch verdict {
@@ -89,7 +89,7 @@ func (r *receiver) record(from *incarnation, n uint64, record []byte, now time.T
 		if m, ok := r.decode(from, n, record); ok {
 			r.dispatch(from, m)
 		}
-		r.drain(from)
+		r.dispatchHeld(from)
 	case ahead:
 		m, ok := r.decode(from, n, record)
 		if !ok {
@@ -103,17 +103,17 @@ func (r *receiver) record(from *incarnation, n uint64, record []byte, now time.T
 	}
 }
 
-func (r *receiver) decode(from *incarnation, n uint64, record []byte) (Message, bool) {
+func (r *receiver) decode(from *originState, n uint64, record []byte) (Message, bool) {
 	m := Message{Origin: from.origin, Epoch: from.epoch, Seq: n, Topic: r.topic}
 	if err := parseRecord(record, &m, &r.names); err != nil {
 		r.bus.counters.refused(err)
-		r.report(Gap{Reason: Unreadable, Origin: from.origin, From: n, To: n})
+		r.reportGap(Gap{Reason: Unreadable, Origin: from.origin, From: n, To: n})
 		return m, false
 	}
 	return m, true
 }
 
-func (r *receiver) dispatch(from *incarnation, m Message) {
+func (r *receiver) dispatch(from *originState, m Message) {
 	own := from.epoch == r.bus.epoch && from.origin == r.bus.options.Origin
 	for _, s := range r.subscriptions {
 		if own && !s.receiveOwn {
@@ -146,8 +146,8 @@ func (r *receiver) Gap(gap Gap) {
 		r.failRoundsLocked(buserr.ErrLinkDown)
 	} else {
 		r.upSince = time.Now()
-		if l, ok := r.bus.lanes.Load(r.topic); ok {
-			l.(*lane).reconnected()
+		if s, ok := r.bus.senders.Load(r.topic); ok {
+			s.(*sender).reconnected()
 		}
 	}
 	if gap.MustFlush() {
@@ -161,8 +161,8 @@ func (r *receiver) Gap(gap Gap) {
 	}
 }
 
-// report queues a gap that the receiver has detected for the subscriptions, in order with the messages.
-func (r *receiver) report(gap Gap) { r.reportLoss(gap, anyTime) }
+// reportGap queues a gap that the receiver has detected for the subscriptions, in order with the messages.
+func (r *receiver) reportGap(gap Gap) { r.reportLoss(gap, anyTime) }
 
 func (r *receiver) reportLoss(gap Gap, sent lossTime) {
 	gap.Topic = r.topic
@@ -178,10 +178,10 @@ func (r *receiver) reportLoss(gap Gap, sent lossTime) {
 // lossTimeOf says when a publisher sent the messages that are missing before its last frame. A reconnect separates
 // older messages from newer ones only if the transport delivers no older message after it. A transport without Signals
 // may do that even without Replay: gossip repairs recent losses after a partition.
-func (r *receiver) lossTimeOf(from *incarnation) lossTime {
+func (r *receiver) lossTimeOf(from *originState) lossTime {
 	can := r.bus.capabilities
 	reconnectSeparates := can.Ordered && can.Signals && !can.Replay
-	if reconnectSeparates && from.settled.Before(r.reconnected) {
+	if reconnectSeparates && from.sentBefore.Before(r.reconnected) {
 		return beforeReconnect
 	}
 	return anyTime

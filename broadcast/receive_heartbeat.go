@@ -2,27 +2,27 @@ package broadcast
 
 import "time"
 
-func (r *receiver) heartbeat(from *incarnation, f *frame, now time.Time) {
+func (r *receiver) receiveHeartbeat(from *originState, f *frame, now time.Time) {
 	if from.resting = f.flags&flagResting != 0; !from.resting {
 		from.interval = f.interval
 	}
-	if listening := f.flags&flagListening != 0; listening != from.listening {
-		from.listening = listening
-		if l, ok := r.bus.lanes.Load(r.topic); ok && listening {
-			l.(*lane).greet(len(r.peers))
+	if listening := f.flags&flagSubscribed != 0; listening != from.subscribed {
+		from.subscribed = listening
+		if s, ok := r.bus.senders.Load(r.topic); ok && listening {
+			s.(*sender).greet(len(r.origins))
 		}
 	}
 	if f.flags&flagLeaving != 0 {
 		from.left = true
 	}
 	if f.last == 0 {
-		from.strange = false
+		from.isNew = false
 	}
 	if !from.expect(f.last, now) {
 		return
 	}
 	if r.bus.capabilities.Ordered {
-		r.giveUp(from, f.last+1)
+		r.skipMissing(from, f.last+1)
 		return
 	}
 	r.awaitReorder(r.bus.options.ReorderWindow)
@@ -34,15 +34,15 @@ func (r *receiver) heartbeat(from *incarnation, f *frame, now time.Time) {
 //  1. The link between two of the broker's servers fails. This node stays connected, so the transport reports nothing.
 //  2. Behind that link, a publisher that this node has never seen sends a message and exits.
 //  3. The link recovers. No later frame of that publisher reveals the loss.
-func (r *receiver) detectOutage(from *incarnation, f *frame, now time.Time) {
-	can, beat := r.bus.capabilities, f.flags>>beatShift
-	lost := from.missed || can.Ordered && from.beat != 0 && beat != from.beat && beat != nextBeat(from.beat)
+func (r *receiver) detectOutage(from *originState, f *frame, now time.Time) {
+	can, beat := r.bus.capabilities, f.flags>>serialShift
+	lost := from.timedOut || can.Ordered && from.serial != 0 && beat != from.serial && beat != nextSerial(from.serial)
 	// After one outage, every affected peer shows lost heartbeats within the longest heartbeat interval. Report only
 	// one gap for all of them.
-	covered := from.beaten.Before(r.flushed) && now.Sub(r.flushed) <= idleHeartbeats*r.bus.options.Heartbeat
+	covered := from.lastHeartbeat.Before(r.flushed) && now.Sub(r.flushed) <= idleHeartbeats*r.bus.options.Heartbeat
 	if lost && !covered && !can.Signals && !can.Replay {
 		r.flushed = now
-		r.report(Gap{Reason: SeqHole})
+		r.reportGap(Gap{Reason: SeqHole})
 	}
-	from.missed, from.beat, from.beaten = false, beat, now
+	from.timedOut, from.serial, from.lastHeartbeat = false, beat, now
 }

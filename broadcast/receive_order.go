@@ -2,9 +2,9 @@ package broadcast
 
 import "time"
 
-// giveUp stops waiting for a publisher's messages below number n. It reports the missing ranges as gaps, and delivers
-// the held-back messages between them in order.
-func (r *receiver) giveUp(from *incarnation, n uint64) {
+// skipMissing stops waiting for a publisher's messages below number n. It reports the missing ranges as gaps, and
+// delivers the held-back messages between them in order.
+func (r *receiver) skipMissing(from *originState, n uint64) {
 	for from.next < n {
 		lowest, _, ok := from.lowestHeld()
 		if !ok || lowest > n {
@@ -12,19 +12,19 @@ func (r *receiver) giveUp(from *incarnation, n uint64) {
 		}
 		if from.next < lowest {
 			gap := Gap{Reason: SeqHole, Origin: from.origin}
-			if from.strange {
+			if from.isNew {
 				gap.Reason = NewOrigin
 			}
 			gap.From, gap.To = from.skipTo(lowest)
 			r.reportLoss(gap, r.lossTimeOf(from))
 		}
-		r.drain(from)
+		r.dispatchHeld(from)
 	}
 }
 
-// drain delivers the held-back messages whose predecessors have all been delivered or reported as lost.
-func (r *receiver) drain(from *incarnation) {
-	from.strange = false
+// dispatchHeld delivers the held-back messages whose predecessors have all been delivered or reported as lost.
+func (r *receiver) dispatchHeld(from *originState) {
+	from.isNew = false
 	for {
 		m, ok := from.release()
 		if !ok {
@@ -41,14 +41,14 @@ func (r *receiver) awaitReorder(window time.Duration) {
 	}
 }
 
-func (r *receiver) giveUpOverdue() {
+func (r *receiver) skipOverdue() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.reordering = false
 	now := time.Now()
 	var earliest time.Time
-	for _, incarnations := range r.peers {
-		for _, from := range incarnations {
+	for _, epochs := range r.origins {
+		for _, from := range epochs {
 			for {
 				resume, at, ok := from.overdue(r.bus.options.ReorderWindow)
 				if !ok {
@@ -60,7 +60,7 @@ func (r *receiver) giveUpOverdue() {
 					}
 					break
 				}
-				r.giveUp(from, resume)
+				r.skipMissing(from, resume)
 			}
 		}
 	}
@@ -73,13 +73,13 @@ func (r *receiver) giveUpOverdue() {
 // transport, a skipped number proves a loss. On other transports, the later messages are held back until the missing
 // message arrives or Options.ReorderWindow has passed.
 type sequence struct {
-	next    uint64          // the lowest number that has neither arrived nor been reported as lost
-	highest uint64          // the highest number that a heartbeat announced; relevant while next <= highest
-	told    time.Time       // when the heartbeat that announced highest arrived
-	held    map[uint64]held // messages that arrived before their predecessors, by number
+	next        uint64                 // the lowest number that has neither arrived nor been reported as lost
+	highest     uint64                 // the highest number that a heartbeat announced; relevant while next <= highest
+	announcedAt time.Time              // when the heartbeat that announced highest arrived
+	held        map[uint64]heldMessage // messages that arrived before their predecessors, by number
 }
 
-type held struct {
+type heldMessage struct {
 	message Message
 	arrived time.Time
 }
@@ -122,9 +122,9 @@ func (s *sequence) hold(m Message, now time.Time) bool {
 		return false
 	}
 	if s.held == nil {
-		s.held = make(map[uint64]held)
+		s.held = make(map[uint64]heldMessage)
 	}
-	s.held[m.Seq] = held{message: m, arrived: now}
+	s.held[m.Seq] = heldMessage{message: m, arrived: now}
 	return true
 }
 
@@ -157,7 +157,7 @@ func (s *sequence) expect(last uint64, now time.Time) bool {
 		return false
 	}
 	if last > s.highest {
-		s.highest, s.told = last, now
+		s.highest, s.announcedAt = last, now
 	}
 	return true
 }
@@ -169,7 +169,7 @@ func (s *sequence) overdue(window time.Duration) (resume uint64, at time.Time, o
 		return number, arrived.Add(window), true
 	}
 	if s.next <= s.highest {
-		return s.highest + 1, s.told.Add(window), true
+		return s.highest + 1, s.announcedAt.Add(window), true
 	}
 	return 0, time.Time{}, false
 }

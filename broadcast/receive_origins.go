@@ -6,63 +6,63 @@ import (
 	"time"
 )
 
-type peerID struct {
+type originID struct {
 	origin string
 	epoch  uint64
 }
 
-// An incarnation is the receiver's state for one run of a publisher, identified by its origin and epoch.
-type incarnation struct {
+// An originState is the receiver's state for one run of a publisher, identified by its origin and epoch.
+type originState struct {
 	sequence
-	peerID
-	since     time.Time     // when its first frame arrived
-	heard     time.Time     // when its last frame arrived
-	settled   time.Time     // it had sent all messages before that frame by then
-	interval  time.Duration // the longest time until its next heartbeat, as it announced
-	beat      byte          // serial number of its last heartbeat; 0 if unknown
-	beaten    time.Time     // when its last heartbeat arrived
-	resting   bool          // the publisher has announced that it stops its heartbeats
-	missed    bool          // the publisher's heartbeats stopped without an announcement
-	listening bool          // the publisher also subscribes to the topic
-	left      bool          // the publisher has closed its bus, or has restarted with another epoch
-	strange   bool          // the publisher is newly seen, so its missing earlier messages are a NewOrigin gap
+	originID
+	firstFrame    time.Time     // when its first frame arrived
+	lastFrame     time.Time     // when its last frame arrived
+	sentBefore    time.Time     // it had sent all messages before that frame by then
+	interval      time.Duration // the longest time until its next heartbeat, as it announced
+	serial        byte          // serial number of its last heartbeat; 0 if unknown
+	lastHeartbeat time.Time     // when its last heartbeat arrived
+	resting       bool          // the publisher has announced that it stops its heartbeats
+	timedOut      bool          // the publisher's heartbeats stopped without an announcement
+	subscribed    bool          // the publisher also subscribes to the topic
+	left          bool          // the publisher has closed its bus, or has restarted with another epoch
+	isNew         bool          // the publisher is newly seen, so its missing earlier messages are a NewOrigin gap
 }
 
-// incarnation returns the state of a frame's publisher, and creates that state at the publisher's first frame.
-func (r *receiver) incarnation(f *frame, now time.Time) *incarnation {
-	known := r.peers[string(f.origin)]
-	if at := slices.IndexFunc(known, func(i *incarnation) bool { return i.epoch == f.epoch }); at >= 0 {
+// originOf returns the state of a frame's publisher, and creates that state at the publisher's first frame.
+func (r *receiver) originOf(f *frame, now time.Time) *originState {
+	known := r.origins[string(f.origin)]
+	if at := slices.IndexFunc(known, func(i *originState) bool { return i.epoch == f.epoch }); at >= 0 {
 		return known[at]
 	}
-	origin, strange := string(f.origin), true
-	if back := r.dormant[peerID{origin, f.epoch}]; back != nil {
-		delete(r.dormant, back.peerID)
+	origin, isNew := string(f.origin), true
+	if back := r.dormant[originID{origin, f.epoch}]; back != nil {
+		delete(r.dormant, back.originID)
 		// Treat the returning publisher's next heartbeat as a new subscription, so that this node soon sends its own
 		// heartbeat and the publisher learns of it.
-		back.listening = false
-		r.peers[origin] = append(known, back)
+		back.subscribed = false
+		r.origins[origin] = append(known, back)
 		return back
 	}
 	for _, old := range known {
 		if !old.left && !old.resting {
 			// The publisher has restarted without closing, so its last messages may be lost. This gap also covers the
 			// messages that the new run sent before this frame.
-			r.report(Gap{Reason: EpochChanged, Origin: origin})
+			r.reportGap(Gap{Reason: EpochChanged, Origin: origin})
 			old.left = true
-			strange = false
+			isNew = false
 		}
 	}
-	made := &incarnation{
-		peerID: peerID{origin, f.epoch}, since: now, strange: strange,
+	made := &originState{
+		originID: originID{origin, f.epoch}, firstFrame: now, isNew: isNew,
 		interval: idleHeartbeats * r.bus.options.Heartbeat,
 		sequence: sequence{next: 1},
 	}
-	if !strange && r.bus.capabilities.Ordered || r.subscribedWithin(f.quiet, now) {
+	if !isNew && r.bus.capabilities.Ordered || r.subscribedWithin(f.idle, now) {
 		// Skip the publisher's earlier messages without another gap. Either the EpochChanged gap covers them and they
 		// cannot arrive late, or they are older than every subscription.
 		made.next = max(f.first, f.last+1)
 	}
-	r.peers[origin] = append(known, made)
+	r.origins[origin] = append(known, made)
 	return made
 }
 
@@ -82,27 +82,27 @@ func (r *receiver) forgetSilent() {
 	if r.down {
 		return
 	}
-	for name, incarnations := range r.peers {
-		r.peers[name] = slices.DeleteFunc(incarnations, func(from *incarnation) bool {
-			if silence := r.silence(from); now.Sub(from.heard) < silence || now.Sub(r.upSince) < silence {
+	for name, epochs := range r.origins {
+		r.origins[name] = slices.DeleteFunc(epochs, func(from *originState) bool {
+			if silence := r.silenceLimit(from); now.Sub(from.lastFrame) < silence || now.Sub(r.upSince) < silence {
 				return false
 			}
-			if from.missed = !from.left && !from.resting; from.missed && from.next > 1 && r.mayHaveLostEnd(from) {
-				r.report(Gap{Reason: OriginLost, Origin: from.origin, From: from.next})
+			if from.timedOut = !from.left && !from.resting; from.timedOut && from.next > 1 && r.mayHaveLostEnd(from) {
+				r.reportGap(Gap{Reason: OriginLost, Origin: from.origin, From: from.next})
 			}
 			if !from.left {
-				r.remember(from)
+				r.keepDormant(from)
 			}
 			return true
 		})
-		if len(r.peers[name]) == 0 {
-			delete(r.peers, name)
+		if len(r.origins[name]) == 0 {
+			delete(r.origins, name)
 		}
 	}
 }
 
-// silence returns how long a publisher may send nothing before it counts as gone.
-func (r *receiver) silence(from *incarnation) time.Duration {
+// silenceLimit returns how long a publisher may send nothing before it counts as gone.
+func (r *receiver) silenceLimit(from *originState) time.Duration {
 	return max(3*from.interval, 10*r.bus.options.Heartbeat)
 }
 
@@ -110,20 +110,20 @@ func (r *receiver) silence(from *incarnation) time.Duration {
 // lose frames silently, or if this node has reconnected since the publisher's last frame. A reconnect can mean a
 // failover: the new server may lack those messages, or the publisher may have sent them to the old server. Only a later
 // frame of the publisher would reveal that loss.
-func (r *receiver) mayHaveLostEnd(from *incarnation) bool {
-	return !r.bus.capabilities.Signals || from.heard.Before(r.upSince)
+func (r *receiver) mayHaveLostEnd(from *originState) bool {
+	return !r.bus.capabilities.Signals || from.lastFrame.Before(r.upSince)
 }
 
 // maxDormant limits how many inactive publishers a topic remembers. A forgotten publisher that returns counts as new,
 // which may cause a NewOrigin gap.
 const maxDormant = 1024
 
-// remember saves an inactive publisher's sequence number, so that its return causes no NewOrigin gap. If the table is
-// full, remember evicts the publisher that has been inactive longest.
-func (r *receiver) remember(from *incarnation) {
+// keepDormant saves an inactive publisher's sequence number, so that its return causes no NewOrigin gap. If the table
+// is full, keepDormant evicts the publisher that has been inactive longest.
+func (r *receiver) keepDormant(from *originState) {
 	if len(r.dormant) >= maxDormant {
-		oldest := slices.MinFunc(slices.Collect(maps.Values(r.dormant)), func(a, b *incarnation) int { return a.heard.Compare(b.heard) })
-		delete(r.dormant, oldest.peerID)
+		oldest := slices.MinFunc(slices.Collect(maps.Values(r.dormant)), func(a, b *originState) int { return a.lastFrame.Compare(b.lastFrame) })
+		delete(r.dormant, oldest.originID)
 	}
-	r.dormant[from.peerID] = from
+	r.dormant[from.originID] = from
 }

@@ -127,7 +127,7 @@ func TestNewEpoch(t *testing.T) {
 func TestReorderWindow(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		r, s := testReceiver(t, NetworkOptions{Unordered: true})
-		go r.keep(t.Context())
+		go r.runTimers(t.Context())
 		r.Frame(numbered(1, 1))
 		r.Frame(numbered(4, 1))
 		r.Frame(numbered(2, 1))
@@ -175,7 +175,7 @@ func TestSilentOrigin(t *testing.T) {
 	}{
 		"that had published, without signals": {true, [][]byte{numbered(1, 1)}, []string{"1", "origin_lost 2-0"}},
 		"that had published, with signals":    {false, [][]byte{numbered(1, 1)}, []string{"1"}},
-		"that had only listened":              {true, [][]byte{heartbeatFrame("node", 1, "topic", flagListening, 0, time.Second)}, nil},
+		"that had only listened":              {true, [][]byte{heartbeatFrame("node", 1, "topic", flagSubscribed, 0, time.Second)}, nil},
 		"that had said goodbye": {
 			true, [][]byte{numbered(1, 1), heartbeatFrame("node", 1, "topic", flagLeaving, 1, time.Second)}, []string{"1"},
 		},
@@ -183,15 +183,15 @@ func TestSilentOrigin(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
 				r, s := testReceiver(t, NetworkOptions{Unordered: c.unordered})
-				go r.keep(t.Context())
+				go r.runTimers(t.Context())
 				for _, frame := range c.frames {
 					r.Frame(frame)
 				}
 				time.Sleep(5 * idleHeartbeats * defaultHeartbeat)
 				synctest.Wait()
 				expectQueued(t, s, c.want...)
-				if len(r.peers) != 0 {
-					t.Errorf("%d silent origins are remembered", len(r.peers))
+				if len(r.origins) != 0 {
+					t.Errorf("%d silent origins are remembered", len(r.origins))
 				}
 			})
 		})
@@ -201,7 +201,7 @@ func TestSilentOrigin(t *testing.T) {
 func TestNobodyIsForgottenWhileTheLinkIsDown(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		r, s := testReceiver(t, NetworkOptions{Unordered: true})
-		go r.keep(t.Context())
+		go r.runTimers(t.Context())
 		const forever = 5 * idleHeartbeats * defaultHeartbeat
 		r.Frame(numbered(1, 2))
 		r.Gap(Gap{Reason: Reconnect, Open: true})
@@ -235,7 +235,7 @@ func TestOriginThatVanishesInAnOutage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
 				r, s := testReceiver(t, NetworkOptions{})
-				go r.keep(t.Context())
+				go r.runTimers(t.Context())
 				r.Frame(numbered(1, 1))
 				r.Gap(Gap{Reason: Reconnect, Open: true})
 				time.Sleep(defaultHeartbeat)
@@ -318,7 +318,7 @@ func TestEveryNumberIsDeliveredOrReported(t *testing.T) {
 
 func randomNetwork(t *testing.T, unordered bool, seed uint64) {
 	r, s := testReceiver(t, NetworkOptions{Unordered: unordered})
-	go r.keep(t.Context())
+	go r.runTimers(t.Context())
 	next, lost := uint64(1), uint64(0)
 	take := func() {
 		for i, ok := tryPop(s.queue); ok; i, ok = tryPop(s.queue) {
@@ -432,7 +432,7 @@ func BenchmarkReceiver(b *testing.B) {
 	for b.Loop() {
 		if at == len(frames) {
 			at = 0
-			clear(r.peers)
+			clear(r.origins)
 		}
 		r.Frame(frames[at])
 		at++

@@ -12,16 +12,16 @@ import (
 // ctx ends first, or if an enqueued message was dropped since the last Flush that did not give up.
 func (b *Bus) Flush(ctx context.Context) error {
 	var marks []*flushMark
-	for _, l := range b.lanes.Range {
-		if mark := l.(*lane).flush(); mark != nil {
+	for _, s := range b.senders.Range {
+		if mark := s.(*sender).flush(); mark != nil {
 			marks = append(marks, mark)
 		}
 	}
 	var failures []error
 	for _, mark := range marks {
 		select {
-		case mark.failure = <-mark.done:
-			failures = append(failures, mark.failure)
+		case mark.err = <-mark.done:
+			failures = append(failures, mark.err)
 		case <-ctx.Done():
 			for _, mark := range marks {
 				mark.abandon()
@@ -32,24 +32,24 @@ func (b *Bus) Flush(ctx context.Context) error {
 	return errors.Join(failures...)
 }
 
-// A flushMark is the place of one Flush call in a lane's queue.
+// A flushMark is the place of one Flush call in a sender's queue.
 type flushMark struct {
-	outgoing // done receives the error of a dropped enqueued message, or nil, once all earlier messages are finished
-	lane     *lane
-	failure  error // what Flush has received from done
+	queuedMessage // done receives the error of a dropped enqueued message, or nil, once all earlier messages are finished
+	sender        *sender
+	err           error // what Flush has received from done
 }
 
 // flush appends a mark to the queue. It returns nil if there is nothing to wait for or to report.
-func (l *lane) flush() *flushMark {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	mark := &flushMark{outgoing: outgoing{done: make(chan error, 1)}, lane: l}
+func (s *sender) flush() *flushMark {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	mark := &flushMark{queuedMessage: queuedMessage{done: make(chan error, 1)}, sender: s}
 	switch {
-	case l.busy: // the sending goroutine answers mark after the messages before it
-		l.queue.pushBack(&mark.outgoing)
-	case l.failure != nil:
-		mark.done <- l.failure
-		l.failure = nil
+	case s.busy: // the sending goroutine answers mark after the messages before it
+		s.queue.pushBack(&mark.queuedMessage)
+	case s.flushErr != nil:
+		mark.done <- s.flushErr
+		s.flushErr = nil
 	default:
 		return nil
 	}
@@ -58,17 +58,17 @@ func (l *lane) flush() *flushMark {
 
 // abandon withdraws the mark of a Flush call that has given up, and leaves its error to the next call.
 func (m *flushMark) abandon() {
-	l := m.lane
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.queue.contains(&m.outgoing) {
-		l.queue.remove(&m.outgoing)
+	s := m.sender
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.queue.contains(&m.queuedMessage) {
+		s.queue.remove(&m.queuedMessage)
 	}
 	select {
-	case m.failure = <-m.done:
+	case m.err = <-m.done:
 	default:
 	}
-	if l.failure == nil {
-		l.failure = m.failure
+	if s.flushErr == nil {
+		s.flushErr = m.err
 	}
 }

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// restBeats is how many heartbeats follow the last message on a topic that this bus does not subscribe to. The last
-	// heartbeat has flagResting, which announces that the heartbeats stop.
-	restBeats = 7
+	// restHeartbeats is how many heartbeats follow the last message on a topic that this bus does not subscribe to. The
+	// last heartbeat has flagResting, which announces that the heartbeats stop.
+	restHeartbeats = 7
 	// restInterval is the interval that a topic's final heartbeat announces, and the longest that receivers accept.
 	// Older nodes ignore flagResting, and wait three such intervals before they consider the publisher lost.
 	restInterval = time.Hour
@@ -23,182 +23,182 @@ const (
 	greetAtOnce = 64
 )
 
-// pulse is the heartbeat state of one topic, guarded by the lane's mutex. A timer triggers the heartbeats, so an idle
-// topic needs no goroutine.
-type pulse struct {
-	timer     *time.Timer
-	due       bool // send a heartbeat before the next frame
-	beats     int  // how often the heartbeat interval has doubled
-	idle      int  // heartbeats since the last message
-	failures  int  // consecutive heartbeats that the broker did not accept
-	skipped   int  // heartbeats that tick has skipped since the last one was sent
-	owed      bool // a node may not know whether this bus subscribes: the node is new, or a heartbeat has failed
-	number    byte // serial number of the last heartbeat that the broker accepted
-	listens   int  // how many subscriptions this bus has on the topic
-	announced bool // this bus has published or subscribed on the topic, so other nodes may know it
-	dropped   bool // a message from Enqueue was dropped, and no heartbeat has shown subscribers the loss yet
+// heartbeatState is the heartbeat state of one topic, guarded by the sender's mutex. A timer triggers the heartbeats,
+// so an idle topic needs no goroutine.
+type heartbeatState struct {
+	timer         *time.Timer
+	due           bool // send a heartbeat before the next frame
+	doublings     int  // how often the heartbeat interval has doubled
+	idle          int  // heartbeats since the last message
+	failures      int  // consecutive heartbeats that the broker did not accept
+	skipped       int  // heartbeats that onHeartbeatTimer has skipped since the last one was sent
+	owed          bool // a node may not know whether this bus subscribes: the node is new, or a heartbeat has failed
+	serial        byte // serial number of the last heartbeat that the broker accepted
+	subscriptions int  // how many subscriptions this bus has on the topic
+	announced     bool // this bus has published or subscribed on the topic, so other nodes may know it
+	dropped       bool // a message from Enqueue was dropped, and no heartbeat has shown subscribers the loss yet
 }
 
-// tick runs when the heartbeat timer fires.
-func (l *lane) tick() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.maySkipLocked() {
-		l.skipped++
-		l.scheduleLocked(0)
+// onHeartbeatTimer runs when the heartbeat timer fires.
+func (s *sender) onHeartbeatTimer() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.maySkipHeartbeatLocked() {
+		s.skipped++
+		s.scheduleHeartbeatLocked(0)
 		return
 	}
-	l.due = !l.closed
-	l.startLocked()
+	s.due = !s.closed
+	s.startLocked()
 }
 
-// maySkipLocked reports whether the messages that are being sent can replace a heartbeat. They carry the sequence
-// number too, but only a heartbeat says whether this bus subscribes. So a busy lane sends the heartbeats that it owes,
-// and at least as many as an idle lane, because a heartbeat can be lost.
-func (l *lane) maySkipLocked() bool {
-	needed := l.owed || l.skipped >= idleHeartbeats-1
-	failing := l.sendErr.Load() != nil // a heartbeat would only delay the retries and timeouts of the messages
-	return l.busy && (!needed || failing)
+// maySkipHeartbeatLocked reports whether the messages that are being sent can replace a heartbeat. They carry the
+// sequence number too, but only a heartbeat says whether this bus subscribes. So a busy sender sends the heartbeats
+// that it owes, and at least as many as an idle sender, because a heartbeat can be lost.
+func (s *sender) maySkipHeartbeatLocked() bool {
+	needed := s.owed || s.skipped >= idleHeartbeats-1
+	failing := s.sendErr.Load() != nil // a heartbeat would only delay the retries and timeouts of the messages
+	return s.busy && (!needed || failing)
 }
 
-// scheduleLocked schedules the next heartbeat, with the base interval doubled beats times. The delay has jitter, so
-// that nodes that started together do not send their heartbeats together.
-func (l *lane) scheduleLocked(beats int) {
-	if l.beats = beats; !l.closed {
-		longest := l.intervalLocked()
-		l.timer.Reset(longest - rand.N(longest/4))
+// scheduleHeartbeatLocked schedules the next heartbeat, with the base interval doubled so many times. The delay has
+// jitter, so that nodes that started together do not send their heartbeats together.
+func (s *sender) scheduleHeartbeatLocked(doublings int) {
+	if s.doublings = doublings; !s.closed {
+		longest := s.heartbeatIntervalLocked()
+		s.timer.Reset(longest - rand.N(longest/4))
 	}
 }
 
-// intervalLocked returns the current heartbeat interval, without jitter.
-func (l *lane) intervalLocked() time.Duration {
-	return l.bus.options.Heartbeat * time.Duration(min(1<<min(max(l.beats, 0), 16), idleHeartbeats))
+// heartbeatIntervalLocked returns the current heartbeat interval, without jitter.
+func (s *sender) heartbeatIntervalLocked() time.Duration {
+	return s.bus.options.Heartbeat * time.Duration(min(1<<min(max(s.doublings, 0), 16), idleHeartbeats))
 }
 
-// retryLocked schedules the retry of a failed heartbeat. The first retries come quickly, because Bus.SendError keeps
-// reporting the failure until a send succeeds.
+// retryHeartbeatLocked schedules the retry of a failed heartbeat. The first retries come quickly, because Bus.SendError
+// keeps reporting the failure until a send succeeds.
 //
 // Without replay, the regular interval restarts at its minimum, because reconnecting nodes may miss a heartbeat. With
 // replay, one accepted heartbeat reaches every node, so the interval stays. Resetting it would end each outage with a
 // burst of heartbeats from every node to every node, just when the broker has a backlog.
-func (l *lane) retryLocked() {
-	l.idle = 0
-	l.owed = true
-	l.failures++
-	if l.bus.capabilities.Replay {
-		l.beats = max(l.beats-1, 0)
+func (s *sender) retryHeartbeatLocked() {
+	s.idle = 0
+	s.owed = true
+	s.failures++
+	if s.bus.capabilities.Replay {
+		s.doublings = max(s.doublings-1, 0)
 	} else {
-		l.beats = 0
+		s.doublings = 0
 	}
-	if !l.closed {
-		backoff := background.Backoff{Min: l.bus.options.Heartbeat / 16, Max: l.bus.options.Heartbeat}
-		l.timer.Reset(background.Jitter(backoff.After(l.failures)))
+	if !s.closed {
+		backoff := background.Backoff{Min: s.bus.options.Heartbeat / 16, Max: s.bus.options.Heartbeat}
+		s.timer.Reset(background.Jitter(backoff.After(s.failures)))
 	}
 }
 
 // reconnected retries a failed heartbeat at once, because the connection to the broker is up again.
-func (l *lane) reconnected() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.failures > 0 && !l.closed {
-		l.failures, l.due = 0, true
-		l.startLocked()
+func (s *sender) reconnected() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failures > 0 && !s.closed {
+		s.failures, s.due = 0, true
+		s.startLocked()
 	}
 }
 
-// news records that a frame of messages is finished. It resets the heartbeat interval to its minimum, so that
+// frameFinished records that a frame of messages is finished. It resets the heartbeat interval to its minimum, so that
 // subscribers soon notice if that frame was lost.
-func (l *lane) news() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.settled = time.Now()
-	l.idle = 0
-	if l.beats != 0 {
-		l.scheduleLocked(0)
+func (s *sender) frameFinished() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lastFinished = time.Now()
+	s.idle = 0
+	if s.doublings != 0 {
+		s.scheduleHeartbeatLocked(0)
 	}
 }
 
 // greet brings the next heartbeat forward, so that a new subscriber soon learns of this node. nodes is the number of
 // known nodes on the topic: a larger fleet answers more slowly.
-func (l *lane) greet(nodes int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.owed = true
+func (s *sender) greet(nodes int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.owed = true
 	// After a failed heartbeat, keep the timer of its retry, which fires sooner.
-	if soon := bits.Len(uint(nodes / greetAtOnce)); l.beats > soon && l.failures == 0 {
-		l.scheduleLocked(soon)
+	if soon := bits.Len(uint(nodes / greetAtOnce)); s.doublings > soon && s.failures == 0 {
+		s.scheduleHeartbeatLocked(soon)
 	}
 }
 
-// setListening records that a subscription was added (1) or removed (-1). The first subscription and the removal of the
-// last trigger a heartbeat at once, even while messages are being sent. Other nodes update Presence from it.
-func (l *lane) setListening(change int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	before := l.listens > 0
-	l.listens += change
-	if before != (l.listens > 0) && !l.closed {
-		l.beats, l.due = -1, true
-		l.startLocked()
+// countSubscription records that a subscription was added (1) or removed (-1). The first subscription and the removal
+// of the last trigger a heartbeat at once, even while messages are being sent. Other nodes update Presence from it.
+func (s *sender) countSubscription(change int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	before := s.subscriptions > 0
+	s.subscriptions += change
+	if before != (s.subscriptions > 0) && !s.closed {
+		s.doublings, s.due = -1, true
+		s.startLocked()
 	}
 }
 
 // sendHeartbeat sends the topic's highest sequence number, if a heartbeat is due or the bus is closing (leaving). It
-// schedules the next heartbeat unless the topic is unused. The caller must have exclusive use of the lane.
-func (l *lane) sendHeartbeat(ctx context.Context, leaving bool) {
-	l.mu.Lock()
-	due := l.due
-	l.due, l.announced = false, l.announced || l.listens > 0 || l.sequence > 0
-	if !l.announced {
-		l.beats = restBeats // nonzero, so that lane.news starts the heartbeat timer after the next message
+// schedules the next heartbeat unless the topic is unused. The caller must have exclusive use of the sender.
+func (s *sender) sendHeartbeat(ctx context.Context, leaving bool) {
+	s.mu.Lock()
+	due := s.due
+	s.due, s.announced = false, s.announced || s.subscriptions > 0 || s.sequence > 0
+	if !s.announced {
+		s.doublings = restHeartbeats // nonzero, so that frameFinished starts the heartbeat timer after the next message
 	}
-	if !due && !leaving || !l.announced {
-		l.mu.Unlock()
+	if !due && !leaving || !s.announced {
+		s.mu.Unlock()
 		return
 	}
-	l.owed, l.skipped = false, 0
-	l.beats++
-	l.idle++
-	number, last, interval := nextBeat(l.number), l.sequence, l.intervalLocked()
-	flags := number << beatShift
+	s.owed, s.skipped = false, 0
+	s.doublings++
+	s.idle++
+	number, last, interval := nextSerial(s.serial), s.sequence, s.heartbeatIntervalLocked()
+	flags := number << serialShift
 	switch {
 	case leaving:
 		flags |= flagLeaving
-	case l.listens > 0:
-		flags |= flagListening
-	case last == 0 || l.idle >= restBeats:
+	case s.subscriptions > 0:
+		flags |= flagSubscribed
+	case last == 0 || s.idle >= restHeartbeats:
 		flags, interval = flags|flagResting, restInterval
 	}
-	l.mu.Unlock()
+	s.mu.Unlock()
 
-	frame := append(make([]byte, 0, len(l.heartbeatLead)+24), l.heartbeatLead...)
+	frame := append(make([]byte, 0, len(s.heartbeatHeader)+24), s.heartbeatHeader...)
 	frame = binary.AppendUvarint(append(frame, flags), last)
 	frame = binary.AppendUvarint(frame, uint64(interval/time.Millisecond))
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
-	err := l.send(ctx, Frame{Topic: l.topic, Data: l.seal(frame), Control: true})
+	err := s.send(ctx, Frame{Topic: s.topic, Data: s.seal(frame), Control: true})
 
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if err == nil {
-		l.number, l.dropped, l.failures = number, false, 0
+		s.serial, s.dropped, s.failures = number, false, 0
 	}
 	switch {
 	case err != nil && retryable(err):
-		l.retryLocked()
+		s.retryHeartbeatLocked()
 	// The broker rejects the topic. Keep trying only while this bus subscribes to it, or subscribers have yet to learn
 	// of a dropped message. Otherwise the heartbeats stop as on any unused topic.
-	case err != nil && (l.listens > 0 || l.dropped):
-		l.idle = 0
-		l.scheduleLocked(0)
+	case err != nil && (s.subscriptions > 0 || s.dropped):
+		s.idle = 0
+		s.scheduleHeartbeatLocked(0)
 	case flags&flagResting == 0:
-		l.scheduleLocked(max(l.beats, 0))
+		s.scheduleHeartbeatLocked(max(s.doublings, 0))
 	default:
-		l.timer.Stop()
-		l.beats = restBeats // nonzero, so that lane.news restarts the heartbeat timer after the next message
+		s.timer.Stop()
+		s.doublings = restHeartbeats // nonzero, so that frameFinished restarts the heartbeat timer after the next message
 	}
 }
 
-// nextBeat returns the serial number of the heartbeat after n. The numbers cycle from 1 to 15. Older releases do not
+// nextSerial returns the serial number of the heartbeat after n. The numbers cycle from 1 to 15. Older releases do not
 // number their heartbeats, and send 0.
-func nextBeat(n byte) byte { return n%15 + 1 }
+func nextSerial(n byte) byte { return n%15 + 1 }

@@ -21,11 +21,11 @@ const (
 // errInterrupted means that a send stopped because the publisher's context ended, not because the broker failed.
 var errInterrupted = errors.New("broadcast: the publisher's context has ended")
 
-// deliver retries a frame until the broker accepts it or refuses it permanently, all its messages time out, or the bus
-// is closed. It then reports the result to the publishers, except that it requeues a batch that was too large. Each
-// attempt sends the same bytes, so that subscribers recognize duplicates. first is the sequence number of the frame's
-// first message. err is the error of an earlier attempt, or nil.
-func (l *lane) deliver(frame Frame, first uint64, batch []*outgoing, err error) {
+// sendWithRetries retries a frame until the broker accepts it or refuses it permanently, all its messages time out, or
+// the bus is closed. It then reports the result to the publishers, except that it requeues a batch that was too large.
+// Each attempt sends the same bytes, so that subscribers recognize duplicates. first is the sequence number of the
+// frame's first message. err is the error of an earlier attempt, or nil.
+func (s *sender) sendWithRetries(frame Frame, first uint64, batch []*queuedMessage, err error) {
 	pause, timeout := background.Backoff{Max: maxRetryDelay}, sendTimeout
 	// The first attempt ended with the publisher's context, not by a failure of the broker, so retry at once. Use a
 	// short timeout, so that other publishers learn soon if the broker is unresponsive.
@@ -34,50 +34,50 @@ func (l *lane) deliver(frame Frame, first uint64, batch []*outgoing, err error) 
 	}
 	for ; ; timeout = sendTimeout {
 		if err == nil {
-			ctx, cancel := context.WithTimeout(l.bus.sending, timeout)
-			err = l.send(ctx, frame)
+			ctx, cancel := context.WithTimeout(s.bus.sending, timeout)
+			err = s.send(ctx, frame)
 			cancel()
 		}
 		if err == nil {
 			break
 		}
-		if l.bus.sending.Err() != nil {
+		if s.bus.sending.Err() != nil {
 			err = ErrClosed
 			break
 		}
-		if !retryable(err) || !l.expire(batch, err) {
+		if !retryable(err) || !s.expire(batch, err) {
 			break
 		}
-		l.bus.counters.retries.Add(1)
-		pause.Wait(l.bus.sending)
+		s.bus.counters.retries.Add(1)
+		pause.Wait(s.bus.sending)
 		err = nil
 	}
 	if errors.Is(err, ErrTooLarge) {
 		if len(batch) > 1 {
-			l.separate(first, batch)
+			s.requeueSingly(first, batch)
 			return
 		}
 		// Reuse the sequence number only if a Publish call gets the error, and no earlier attempt may have arrived. A
 		// dropped message from Enqueue uses up its number, so that subscribers get a gap.
-		if o := batch[0]; o.done != nil && !o.tried {
-			l.takeBack(first, 1)
+		if queued := batch[0]; queued.done != nil && !queued.tried {
+			s.reuseSequence(first, 1)
 		}
 	}
 	outcome := err
 	if err != nil {
-		outcome = l.undelivered(err)
+		outcome = s.undelivered(err)
 	}
 	size := 0
-	l.mu.Lock()
-	l.trouble = nil
-	for _, o := range batch {
-		size += o.size
-		l.finishLocked(o, outcome)
+	s.mu.Lock()
+	s.retryErr = nil
+	for _, queued := range batch {
+		size += queued.size
+		s.finishLocked(queued, outcome)
 	}
-	l.mu.Unlock()
-	l.bus.outbox.release(len(batch), size)
-	l.report(batch, outcome)
-	l.news()
+	s.mu.Unlock()
+	s.bus.outbox.release(len(batch), size)
+	s.reportEnqueued(batch, outcome)
+	s.frameFinished()
 }
 
 func retryable(err error) bool {
@@ -86,107 +86,108 @@ func retryable(err error) bool {
 
 // expire fails the messages whose deadline has passed, in the batch and in the queue. It reports whether the batch
 // still has a message to send.
-func (l *lane) expire(batch []*outgoing, cause error) bool {
+func (s *sender) expire(batch []*queuedMessage, cause error) bool {
 	now := time.Now()
-	outcome := l.undelivered(cause)
-	hope, expired := false, []*outgoing(nil)
-	defer func() { l.report(expired, outcome) }()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.trouble = cause
-	for _, o := range batch {
-		o.tried = true
-		if now.Before(o.deadline) {
+	outcome := s.undelivered(cause)
+	hope, expired := false, []*queuedMessage(nil)
+	defer func() { s.reportEnqueued(expired, outcome) }()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.retryErr = cause
+	for _, queued := range batch {
+		queued.tried = true
+		if now.Before(queued.deadline) {
 			hope = true
-		} else if o.done != nil {
-			l.finishLocked(o, outcome)
+		} else if queued.done != nil {
+			s.finishLocked(queued, outcome)
 		}
 	}
-	for l.queue.first != nil {
-		o := l.queue.first
-		if o.record == nil || now.Before(o.deadline) {
+	for s.queue.first != nil {
+		queued := s.queue.first
+		if queued.record == nil || now.Before(queued.deadline) {
 			break
 		}
-		l.queue.remove(o)
-		l.bus.outbox.release(1, o.size)
-		if o.done == nil || o.tried {
+		s.queue.remove(queued)
+		s.bus.outbox.release(1, queued.size)
+		if queued.done == nil || queued.tried {
 			// Enqueue has reported success for this message, or a failed send may have delivered it. Skip a sequence
 			// number, so that subscribers get a gap.
-			l.sequence++
+			s.sequence++
 		}
-		l.finishLocked(o, outcome)
-		expired = append(expired, o)
+		s.finishLocked(queued, outcome)
+		expired = append(expired, queued)
 	}
 	return hope
 }
 
-// separate requeues the messages of a frame that was too large, to be sent one per frame, because each may fit alone.
-// They get the same sequence numbers again, so subscribers recognize duplicates. The caller must have set l.busy.
-func (l *lane) separate(first uint64, batch []*outgoing) {
-	l.takeBack(first, len(batch))
-	l.news()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.trouble = nil
-	for _, o := range slices.Backward(batch) {
-		o.alone = true
-		l.queue.pushFront(o)
-		l.dropIfAbandonedLocked(o)
+// requeueSingly requeues the messages of a frame that was too large, to be sent one per frame, because each may fit
+// alone. They get the same sequence numbers again, so subscribers recognize duplicates. The caller must have set
+// s.busy.
+func (s *sender) requeueSingly(first uint64, batch []*queuedMessage) {
+	s.reuseSequence(first, len(batch))
+	s.frameFinished()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.retryErr = nil
+	for _, queued := range slices.Backward(batch) {
+		queued.alone = true
+		s.queue.pushFront(queued)
+		s.dropIfAbandonedLocked(queued)
 	}
 }
 
-// takeBack frees the sequence numbers of a frame that the broker refused as too large. The next messages reuse the
-// numbers, so subscribers see no gap. The caller must have set l.busy.
-func (l *lane) takeBack(first uint64, count int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.sequence == first+uint64(count)-1 {
-		l.sequence = first - 1
+// reuseSequence frees the sequence numbers of a frame that the broker refused as too large. The next messages reuse the
+// numbers, so subscribers see no gap. The caller must have set s.busy.
+func (s *sender) reuseSequence(first uint64, count int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.sequence == first+uint64(count)-1 {
+		s.sequence = first - 1
 	}
 }
 
 // finishLocked passes the result of a message to its Publish call, at most once. For a message from Enqueue, it saves
 // an error for the next Flush.
-func (l *lane) finishLocked(o *outgoing, outcome error) {
-	if o.receipt != nil && !o.finished {
-		o.receipt(outcome)
+func (s *sender) finishLocked(queued *queuedMessage, outcome error) {
+	if queued.receipt != nil && !queued.finished {
+		queued.receipt(outcome)
 	}
 	switch {
-	case o.finished:
-	case o.done != nil:
-		o.done <- outcome
+	case queued.finished:
+	case queued.done != nil:
+		queued.done <- outcome
 	case outcome != nil:
-		l.failure, l.dropped = outcome, true
+		s.flushErr, s.dropped = outcome, true
 	}
-	o.finished = true
+	queued.finished = true
 }
 
-// report ends the spans of the messages in left that came from Enqueue. If cause is not nil, it also counts and logs
-// them as dropped, because no caller waits for their error.
-func (l *lane) report(left []*outgoing, cause error) {
+// reportEnqueued ends the spans of the messages in left that came from Enqueue. If cause is not nil, it also counts and
+// logs them as dropped, because no caller waits for their error.
+func (s *sender) reportEnqueued(left []*queuedMessage, cause error) {
 	messages := 0
-	for _, o := range left {
-		if o.done == nil {
-			l.bus.endSpan(o.span, o.seq, o.payload, cause)
+	for _, queued := range left {
+		if queued.done == nil {
+			s.bus.endSpan(queued.span, queued.seq, queued.payloadSize, cause)
 			messages++
 		}
 	}
 	if messages == 0 || cause == nil {
 		return
 	}
-	l.bus.counters.undelivered.Add(uint64(messages))
-	l.mu.Lock()
-	more, ok := l.drops.allow()
-	l.mu.Unlock()
+	s.bus.counters.undelivered.Add(uint64(messages))
+	s.mu.Lock()
+	more, ok := s.dropLog.allow()
+	s.mu.Unlock()
 	if ok {
-		l.bus.options.Logger.LogAttrs(context.Background(), slog.LevelError, "broadcast: enqueued messages were not delivered",
-			slog.String("topic", l.topic), slog.Int("messages", messages), slog.Any("error", cause), slog.Int("more", more))
+		s.bus.options.Logger.LogAttrs(context.Background(), slog.LevelError, "broadcast: enqueued messages were not delivered",
+			slog.String("topic", s.topic), slog.Int("messages", messages), slog.Any("error", cause), slog.Int("more", more))
 	}
 }
 
-func (l *lane) undelivered(cause error) error {
+func (s *sender) undelivered(cause error) error {
 	if errors.Is(cause, ErrClosed) {
 		return fmt.Errorf("%w: %w", ErrUndelivered, ErrClosed)
 	}
-	return fmt.Errorf("%w on %q: %w", ErrUndelivered, l.topic, cause)
+	return fmt.Errorf("%w on %q: %w", ErrUndelivered, s.topic, cause)
 }

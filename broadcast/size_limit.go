@@ -3,8 +3,8 @@ package broadcast
 // MaxPayload returns the largest payload, in bytes, of a message without headers. It is less than
 // Options.MaxFrameBytes, and decreases if the broker turns out to have a lower limit.
 func (b *Bus) MaxPayload(topic string) int {
-	overhead := frameOverhead(frameLead(kindData, b.options.Origin, b.epoch, topic)) + recordOverhead
-	return max(b.frameLimit(topic)-overhead-maxRecordLead, 0)
+	overhead := frameOverhead(frameHeader(kindData, b.options.Origin, b.epoch, topic)) + recordOverhead
+	return max(b.frameLimit(topic)-overhead-maxRecordHeader, 0)
 }
 
 // frameLimit returns the size of the largest frame: Options.MaxFrameBytes, or a lower limit learned from the broker.
@@ -23,8 +23,8 @@ func (b *Bus) frameLimit(topic string) int {
 const fitsAnywhere = 256
 
 // largestRecord returns the size of the largest encoded message that fits in a frame under the current limit.
-func (l *lane) largestRecord() int {
-	return max(l.bus.frameLimit(l.topic)-frameOverhead(l.dataLead)-recordOverhead, 0)
+func (s *sender) largestRecord() int {
+	return max(s.bus.frameLimit(s.topic)-frameOverhead(s.dataHeader)-recordOverhead, 0)
 }
 
 func recordSizeHint(m *Message) int {

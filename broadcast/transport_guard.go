@@ -7,53 +7,53 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// foreign wraps a Transport from another package. It turns a panic or runtime.Goexit in that transport into an error,
-// so that the bus's goroutines survive.
-type foreign struct {
+// guardedTransport wraps a Transport from another package. It turns a panic or runtime.Goexit in that transport into an
+// error, so that the bus's goroutines survive.
+type guardedTransport struct {
 	Transport
 	direct bool
 }
 
-func guarded(transport Transport) Transport {
+func guard(transport Transport) Transport {
 	switch transport.(type) {
 	case *redisAdapter, *memoryTransport:
 		return transport // this package's own transports need no protection against panics
 	}
 	_, direct := transport.(Direct)
-	return foreign{Transport: transport, direct: direct}
+	return guardedTransport{Transport: transport, direct: direct}
 }
 
-// attempt calls a method of a transport, and returns a panic or runtime.Goexit in the method as an error.
-func attempt(method string, call func() error) (err error) {
+// callGuarded calls a method of a transport, and returns a panic or runtime.Goexit in the method as an error.
+func callGuarded(method string, call func() error) (err error) {
 	if ending := usercode.Run(func() { err = usercode.Error(call(), nil) }); ending != nil {
 		return fmt.Errorf("broadcast: %s of the transport: %w\n%s", method, ending, ending.Stack)
 	}
 	return err
 }
 
-func (f foreign) Send(ctx context.Context, frame Frame) error {
-	if f.direct {
-		return f.Transport.Send(ctx, frame)
+func (g guardedTransport) Send(ctx context.Context, frame Frame) error {
+	if g.direct {
+		return g.Transport.Send(ctx, frame)
 	}
-	return attempt("Send", func() error { return f.Transport.Send(ctx, frame) })
+	return callGuarded("Send", func() error { return g.Transport.Send(ctx, frame) })
 }
 
 // FrameLimit implements [Limiter].
-func (f foreign) FrameLimit(topic string) (limit int) {
-	if l, ok := f.Transport.(Limiter); ok {
+func (g guardedTransport) FrameLimit(topic string) (limit int) {
+	if l, ok := g.Transport.(Limiter); ok {
 		_ = usercode.Run(func() { limit = l.FrameLimit(topic) })
 	}
 	return limit
 }
 
 // Fence implements [Fencer]. The Bus calls it only if the wrapped transport is a Fencer.
-func (f foreign) Fence(ctx context.Context, topic string) error {
-	return attempt("Fence", func() error { return f.Transport.(Fencer).Fence(ctx, topic) })
+func (g guardedTransport) Fence(ctx context.Context, topic string) error {
+	return callGuarded("Fence", func() error { return g.Transport.(Fencer).Fence(ctx, topic) })
 }
 
-func (f foreign) Listen(ctx context.Context, topic string, receiver Receiver) (listener Listener, err error) {
-	err = attempt("Listen", func() (err error) {
-		listener, err = f.Transport.Listen(ctx, topic, receiver)
+func (g guardedTransport) Listen(ctx context.Context, topic string, receiver Receiver) (listener Listener, err error) {
+	err = callGuarded("Listen", func() (err error) {
+		listener, err = g.Transport.Listen(ctx, topic, receiver)
 		return err
 	})
 	if err != nil {
@@ -62,23 +62,23 @@ func (f foreign) Listen(ctx context.Context, topic string, receiver Receiver) (l
 	if listener == nil {
 		return nil, fmt.Errorf("broadcast: Listen of the transport returned no Listener and no error")
 	}
-	return foreignListener{listener}, nil
+	return guardedListener{listener}, nil
 }
 
-func (f foreign) Close(ctx context.Context) error {
-	return attempt("Close", func() error { return f.Transport.Close(ctx) })
+func (g guardedTransport) Close(ctx context.Context) error {
+	return callGuarded("Close", func() error { return g.Transport.Close(ctx) })
 }
 
-type foreignListener struct{ Listener }
+type guardedListener struct{ Listener }
 
-func (f foreignListener) Close(ctx context.Context) error {
-	return attempt("Listener.Close", func() error { return f.Listener.Close(ctx) })
+func (g guardedListener) Close(ctx context.Context) error {
+	return callGuarded("Listener.Close", func() error { return g.Listener.Close(ctx) })
 }
 
-// DownCause implements explainer.
-func (f foreignListener) DownCause() error {
-	if l, ok := f.Listener.(explainer); ok {
-		return attempt("Listener.DownCause", l.DownCause)
+// DownCause implements downCauser.
+func (g guardedListener) DownCause() error {
+	if l, ok := g.Listener.(downCauser); ok {
+		return callGuarded("Listener.DownCause", l.DownCause)
 	}
 	return nil
 }

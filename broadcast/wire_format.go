@@ -15,13 +15,13 @@ import (
 //	data      = first count { size record }          kind 1; record i has the sequence number first+i
 //	record    = time:64 version type headers { name value } payload
 //	heartbeat = flags last interval                  kind 2; last: highest number published; interval in milliseconds
-//	trailer   = quiet database                       see [frame]; quiet in microseconds; older nodes omit and ignore it
+//	trailer   = idle database                        see [frame]; idle in microseconds; older nodes omit and ignore it
 //	string    = size bytes
 //
 // The checksum is CRC-32C over all bytes before it. Raise the version for any change that older nodes would misread.
 // Older nodes then count the frame in Refused.Future and report a gap.
 const (
-	envelopeVersion = 1 // must stay below 32: see isPlain
+	formatVersion = 1 // must stay below 32: see isPlain
 
 	kindData      = 1
 	kindHeartbeat = 2
@@ -38,13 +38,13 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// frameLead encodes the header that all frames of one kind, origin, epoch and topic share.
-func frameLead(kind byte, origin string, epoch uint64, topic string) []byte {
-	lead := make([]byte, 0, frameStart+len(origin)+len(topic)+2*binary.MaxVarintLen16+8)
-	lead = append(lead, 'n', 'c', envelopeVersion, kind)
-	lead = wire.AppendString(lead, origin)
-	lead = binary.LittleEndian.AppendUint64(lead, epoch)
-	return wire.AppendString(lead, topic)
+// frameHeader encodes the header that all frames of one kind, origin, epoch and topic share.
+func frameHeader(kind byte, origin string, epoch uint64, topic string) []byte {
+	header := make([]byte, 0, frameStart+len(origin)+len(topic)+2*binary.MaxVarintLen16+8)
+	header = append(header, 'n', 'c', formatVersion, kind)
+	header = wire.AppendString(header, origin)
+	header = binary.LittleEndian.AppendUint64(header, epoch)
+	return wire.AppendString(header, topic)
 }
 
 // seal appends the checksum.
@@ -98,13 +98,13 @@ func appendSizedRecord(frame, record []byte) []byte {
 	return append(binary.AppendUvarint(frame, uint64(len(record))), record...)
 }
 
-// maxRecordLead is the most bytes that precede the payload in an encoded message without headers.
-const maxRecordLead = 8 + binary.MaxVarintLen16 + binary.MaxVarintLen16 + maxName + 1
+// maxRecordHeader is the most bytes that precede the payload in an encoded message without headers.
+const maxRecordHeader = 8 + binary.MaxVarintLen16 + binary.MaxVarintLen16 + maxName + 1
 
 // frameOverhead returns the most bytes that a data frame needs besides its records. It allows 20 bytes in total for the
 // first sequence number, the record count and the trailer.
-func frameOverhead(lead []byte) int {
-	return len(lead) + 2*binary.MaxVarintLen64 + checksumBytes
+func frameOverhead(header []byte) int {
+	return len(header) + 2*binary.MaxVarintLen64 + checksumBytes
 }
 
 // recordOverhead is the maximum size of a record's length prefix.
@@ -125,16 +125,16 @@ type frame struct {
 	interval time.Duration // heartbeat: the longest time until the next heartbeat
 	flags    byte          // heartbeat: the flag constants, and the heartbeat's serial number
 
-	quiet    time.Duration // the publisher had sent no message for this long: see receiver.incarnation
+	idle     time.Duration // the publisher had sent no message for this long: see receiver.originOf
 	database uint64        // the publisher's Redis database plus 1, or 0 for any: see Capabilities.database
 }
 
 const (
-	flagListening = 1 << iota // the publisher also subscribes to the topic
-	flagLeaving               // the publisher is closing its bus, and this is its last frame
-	flagResting               // the publisher stops its heartbeats until it uses the topic again
+	flagSubscribed = 1 << iota // the publisher also subscribes to the topic
+	flagLeaving                // the publisher is closing its bus, and this is its last frame
+	flagResting                // the publisher stops its heartbeats until it uses the topic again
 
-	beatShift = 4 // the upper four bits of the flags hold the heartbeat's serial number: see nextBeat
+	serialShift = 4 // the upper four bits of the flags hold the heartbeat's serial number: see nextSerial
 )
 
 // isHeartbeat reports whether data has the kind of a heartbeat. It checks nothing else.
@@ -153,7 +153,7 @@ func parseFrame(data []byte) (frame, error) {
 		return f, errTruncated
 	}
 	// Check the version first, because a later version may put the checksum elsewhere.
-	if data[2] != envelopeVersion {
+	if data[2] != formatVersion {
 		return f, errFuture
 	}
 	body := data[:len(data)-checksumBytes]
@@ -186,7 +186,7 @@ func parseFrame(data []byte) (frame, error) {
 	for range f.count {
 		r.Bytes(len(r.Rest))
 	}
-	f.quiet, f.database = time.Duration(r.Uvarint())*time.Microsecond, r.Uvarint() // both 0 without a trailer
+	f.idle, f.database = time.Duration(r.Uvarint())*time.Microsecond, r.Uvarint() // both 0 without a trailer
 	return f, nil
 }
 

@@ -145,8 +145,8 @@ func TestPinnedMessagesAreRead(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := parsePinned(t, c.pinned)
-			if f.quiet != c.idle || f.database != c.database {
-				t.Errorf("the trailer has %v and the database %d, want %v and %d", f.quiet, f.database, c.idle, c.database)
+			if f.idle != c.idle || f.database != c.database {
+				t.Errorf("the trailer has %v and the database %d, want %v and %d", f.idle, f.database, c.idle, c.database)
 			}
 			var got []Message
 			for i := range f.count {
@@ -170,12 +170,12 @@ func TestPinnedHeartbeatsAreRead(t *testing.T) {
 		interval, idle time.Duration
 	}
 	for pinned, want := range map[string]heartbeat{
-		pinnedSubscribed: {1<<beatShift | flagListening, 0, time.Second, 0},
-		pinnedResting:    {2<<beatShift | flagResting, 0, time.Hour, 0},
-		pinnedLeaving:    {3<<beatShift | flagLeaving, 4, 2 * time.Second, 100 * time.Millisecond},
+		pinnedSubscribed: {1<<serialShift | flagSubscribed, 0, time.Second, 0},
+		pinnedResting:    {2<<serialShift | flagResting, 0, time.Hour, 0},
+		pinnedLeaving:    {3<<serialShift | flagLeaving, 4, 2 * time.Second, 100 * time.Millisecond},
 	} {
 		f := parsePinned(t, pinned)
-		if got := (heartbeat{f.flags, f.last, f.interval, f.quiet}); f.kind != kindHeartbeat || got != want {
+		if got := (heartbeat{f.flags, f.last, f.interval, f.idle}); f.kind != kindHeartbeat || got != want {
 			t.Errorf("%s has the kind %d and %+v, want a heartbeat with %+v", pinned, f.kind, got, want)
 		}
 	}

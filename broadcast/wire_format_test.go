@@ -20,7 +20,7 @@ func sampleMessages() []Message {
 }
 
 func dataFrame(origin string, epoch uint64, topic string, first uint64, messages ...Message) []byte {
-	frame := appendDataStart(frameLead(kindData, origin, epoch, topic), first, len(messages))
+	frame := appendDataStart(frameHeader(kindData, origin, epoch, topic), first, len(messages))
 	for _, m := range messages {
 		frame = appendSizedRecord(frame, appendRecord(nil, &m))
 	}
@@ -28,7 +28,7 @@ func dataFrame(origin string, epoch uint64, topic string, first uint64, messages
 }
 
 func heartbeatFrame(origin string, epoch uint64, topic string, flags byte, last uint64, interval time.Duration) []byte {
-	frame := append(frameLead(kindHeartbeat, origin, epoch, topic), flags)
+	frame := append(frameHeader(kindHeartbeat, origin, epoch, topic), flags)
 	frame = binary.AppendUvarint(frame, last)
 	return seal(binary.AppendUvarint(frame, uint64(interval/time.Millisecond)))
 }
@@ -61,11 +61,11 @@ func TestEnvelopeCarriesEverything(t *testing.T) {
 		t.Error("a record too many")
 	}
 
-	f, err = parseFrame(heartbeatFrame("node", 7, "topic", flagListening|flagLeaving, 99, 3*time.Second))
+	f, err = parseFrame(heartbeatFrame("node", 7, "topic", flagSubscribed|flagLeaving, 99, 3*time.Second))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f.last != 99 || f.interval != 3*time.Second || f.flags != flagListening|flagLeaving {
+	if f.last != 99 || f.interval != 3*time.Second || f.flags != flagSubscribed|flagLeaving {
 		t.Errorf("got %+v", f)
 	}
 }
@@ -101,22 +101,22 @@ func TestEnvelopeRefusesEveryDamage(t *testing.T) {
 
 // TestEnvelopeRefusesImpossibleContents has the checksum right and the contents wrong, as a faulty or hostile peer might.
 func TestEnvelopeRefusesImpossibleContents(t *testing.T) {
-	lead := frameLead(kindData, "node", 7, "topic")
+	lead := frameHeader(kindData, "node", 7, "topic")
 	for name, frame := range map[string][]byte{
 		"no messages":        seal(appendDataStart(bytes.Clone(lead), 1, 0)),
 		"number 0":           seal(appendDataStart(bytes.Clone(lead), 0, 1)),
 		"too many messages":  seal(appendDataStart(bytes.Clone(lead), 1, maxFrameRecords+1)),
 		"numbers run over":   seal(appendDataStart(bytes.Clone(lead), ^uint64(0), 2)),
-		"no origin":          seal(appendDataStart(frameLead(kindData, "", 7, "topic"), 1, 1)),
-		"no topic":           seal(appendDataStart(frameLead(kindData, "node", 7, ""), 1, 1)),
-		"origin too long":    seal(appendDataStart(frameLead(kindData, strings.Repeat("x", maxName+1), 7, "topic"), 1, 1)),
+		"no origin":          seal(appendDataStart(frameHeader(kindData, "", 7, "topic"), 1, 1)),
+		"no topic":           seal(appendDataStart(frameHeader(kindData, "node", 7, ""), 1, 1)),
+		"origin too long":    seal(appendDataStart(frameHeader(kindData, strings.Repeat("x", maxName+1), 7, "topic"), 1, 1)),
 		"nothing but a lead": seal(bytes.Clone(lead)),
 	} {
 		if _, err := parseFrame(frame); !errors.Is(err, errCorrupted) {
 			t.Errorf("%s: got %v, want %v", name, err, errCorrupted)
 		}
 	}
-	unknown := seal(frameLead(9, "node", 7, "topic"))
+	unknown := seal(frameHeader(9, "node", 7, "topic"))
 	if _, err := parseFrame(unknown); !errors.Is(err, errFuture) {
 		t.Errorf("an unknown kind: got %v, want %v", err, errFuture)
 	}
@@ -150,7 +150,7 @@ func addSeeds(f *testing.F) {
 	whole := dataFrame("node", 7, "topic", 1, sampleMessages()...)
 	f.Add(whole)
 	f.Add(whole[:len(whole)/2])
-	f.Add(heartbeatFrame("node", 7, "topic", flagListening, 3, time.Second))
+	f.Add(heartbeatFrame("node", 7, "topic", flagSubscribed, 3, time.Second))
 	f.Add([]byte("nc\x02\x01 from the future"))
 	f.Add([]byte("PING"))
 }
