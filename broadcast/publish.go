@@ -3,7 +3,6 @@ package broadcast
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"strings"
 	"time"
@@ -14,6 +13,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/receipt"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
+
+// This file follows a message from Publish or Enqueue to the transport, in call order:
+//
+//	Publish, idle sender:  prepare → publish → sendInline → send
+//	Publish, busy sender:  prepare → publish → (send queue) → sendQueued → sendWithRetries → send
+//	Enqueue:               prepare → enqueue → (send queue) → sendQueued → sendWithRetries → send
+//
+// receive.go continues on the subscriber's node.
 
 // Publish sends a message to every subscriber of its topic, and returns when the broker has accepted it. While the
 // broker is unavailable, the message waits in the send queue and is retried, until ctx ends or Options.OutboxTimeout
@@ -63,8 +70,9 @@ func (b *Bus) Enqueue(ctx context.Context, m Message) error {
 }
 
 // prepare starts the publish span, validates the message, and adds its time and trace headers. It returns the sender
-// that sends the message's topic.
-func (b *Bus) prepare(ctx context.Context, m *Message) (_ context.Context, span telemetry.Publish, s *sender, err error) {
+// of the message's topic.
+func (b *Bus) prepare(ctx context.Context, m *Message) (context.Context, telemetry.Publish, *sender, error) {
+	var s *sender
 	if known, ok := b.senders.Load(m.Topic); ok {
 		s = known.(*sender)
 		m.Topic = s.topic
@@ -72,24 +80,22 @@ func (b *Bus) prepare(ctx context.Context, m *Message) (_ context.Context, span 
 		// The sender and the telemetry retain the topic, but the caller may reuse the string's memory.
 		m.Topic = strings.Clone(m.Topic)
 	}
-	ctx, span = b.telemetry.Load().StartPublish(ctx, b.destination(m.Topic), 1)
+	ctx, span := b.telemetry.Load().StartPublish(ctx, b.destination(m.Topic), 1)
 	span.SetServer(b.broker)
-	if err = validateMessage(m); err != nil {
+	if err := validateMessage(m); err != nil {
 		return ctx, span, nil, err
 	}
 	m.Time = time.Now()
-	m.Headers = span.Headers(m.Headers, func(headers map[string]string) bool {
-		traced := Message{Topic: m.Topic, Type: m.Type, Headers: headers, Payload: m.Payload}
-		size := recordSizeHint(&traced)
-		return validateMessage(&traced) == nil && (size <= fitsAnywhere || size <= b.MaxPayload(m.Topic)+maxRecordHeader)
-	})
-	if s == nil {
-		s, err = b.senderFor(m.Topic)
+	m.Headers = span.Headers(m.Headers, func(headers map[string]string) bool { return b.fitsWithHeaders(m, headers) })
+	if s != nil {
+		return ctx, span, s, nil
 	}
+	s, err := b.senderFor(m.Topic)
 	return ctx, span, s, err
 }
 
-// publish sends a message and waits until the broker has accepted it.
+// publish encodes a message, and waits until the broker has accepted it. An idle sender sends the message at once. A
+// busy sender queues it for the next frame.
 func (s *sender) publish(ctx context.Context, m *Message) error {
 	if ctx.Err() != nil {
 		// Fail before the message gets a sequence number. Subscribers would report an unused number as a gap.
@@ -143,52 +149,51 @@ func (s *sender) enqueue(m *Message, span telemetry.Publish, finished receipt.Fu
 		return ErrClosed
 	}
 	queued := s.newQueuedMessage(record)
-	queued.span, queued.payloadSize, queued.receipt = span, len(m.Payload), finished
+	queued.span = span
+	queued.payloadSize = len(m.Payload)
+	queued.receipt = finished
 	s.queue.pushBack(queued)
 	s.startLocked()
 	return nil
 }
 
 // sendInline sends one message on the publisher's goroutine, which saves a hand-off to another goroutine. The caller
-// has set s.busy, and sendInline releases the sender.
-//
-// The message already has its sequence number, and subscribers would report a missing number as a gap. So if the broker
-// is unavailable or ctx ends, a background goroutine keeps retrying the frame.
-func (s *sender) sendInline(ctx context.Context, first uint64, record []byte) error {
+// holds s.busy. sendInline releases it, or passes it to the goroutine that retries the frame.
+func (s *sender) sendInline(ctx context.Context, seq uint64, record []byte) error {
 	buffer := buffers.Frames.Get()
-	frame := appendDataStart(append((*buffer)[:0], s.dataHeader...), first, 1)
-	frame = s.seal(appendSizedRecord(frame, record))
+	frame := s.startDataFrame(*buffer, seq, 1)
+	frame = appendSizedRecord(frame, record)
+	frame = s.seal(frame)
 	sending, cancel := context.WithTimeout(ctx, sendTimeout)
 	err := s.send(sending, Frame{Topic: s.topic, Data: frame})
 	cancel()
+
 	if err != nil && retryable(err) {
-		queued := s.newQueuedMessage(record)
-		// The caller reuses the record's buffer, so drop the reference. The retry needs only the frame.
-		queued.record, queued.done, queued.tried = nil, make(chan error, 1), true
-		repeat := func(failure error) {
-			s.bus.running.Go(func() {
-				s.sendWithRetries(Frame{Topic: s.topic, Data: frame}, first, []*queuedMessage{queued}, failure)
-				buffers.Frames.Put(buffer, frame)
-				s.sendQueued()
-			})
+		// The message has its sequence number, and subscribers would report a missing number as a gap. So the retries
+		// go on even if the publisher has stopped waiting.
+		if ctx.Err() != nil {
+			s.retryInBackground(buffer, frame, seq, record, errInterrupted)
+			return s.inlineError(ctx, err)
 		}
-		if ctx.Err() == nil {
-			repeat(err)
-			return s.await(ctx, queued)
-		}
-		repeat(errInterrupted)
-	} else {
-		s.bus.outbox.release(1, len(record))
-		if errors.Is(err, ErrTooLarge) {
-			s.reuseSequence(first, 1)
-		}
-		s.frameFinished()
-		s.release()
-		buffers.Frames.Put(buffer, frame)
+		queued := s.retryInBackground(buffer, frame, seq, record, err)
+		return s.await(ctx, queued)
 	}
-	if err == nil {
-		return nil
+
+	s.bus.outbox.release(1, len(record))
+	if errors.Is(err, ErrTooLarge) {
+		s.reuseSequence(seq, 1)
 	}
+	s.frameFinished()
+	s.release()
+	buffers.Frames.Put(buffer, frame)
+	if err != nil {
+		return s.inlineError(ctx, err)
+	}
+	return nil
+}
+
+// inlineError returns the error of Publish for a failed send. If ctx has ended, the error also wraps its cause.
+func (s *sender) inlineError(ctx context.Context, err error) error {
 	if ctx.Err() != nil && !errors.Is(err, background.Cause(ctx)) {
 		err = plumbing.Overdue(ctx, err)
 	}
@@ -205,18 +210,18 @@ func (s *sender) await(ctx context.Context, queued *queuedMessage) error {
 	s.mu.Lock()
 	queued.abandoned = true
 	s.dropIfAbandonedLocked(queued)
-	trouble := s.retryErr
+	retryErr := s.retryErr
 	s.mu.Unlock()
 	select {
 	case err := <-queued.done:
 		return err
 	default:
 	}
-	return s.undelivered(plumbing.Overdue(ctx, trouble))
+	return s.undelivered(plumbing.Overdue(ctx, retryErr))
 }
 
-// sendQueued sends the queued messages, and any heartbeat that is due, until the queue is empty. It then releases the
-// sender.
+// sendQueued sends the queued messages in batches, and any heartbeat that is due. The caller holds s.busy, and
+// takeBatch releases it when the queue is empty.
 func (s *sender) sendQueued() {
 	var batch []*queuedMessage
 	buffer := buffers.Frames.Get()
@@ -224,11 +229,12 @@ func (s *sender) sendQueued() {
 	for {
 		s.sendHeartbeat(s.bus.heartbeats, false)
 		var first uint64
-		if batch, first = s.takeBatch(batch[:0]); batch == nil {
+		batch, first = s.takeBatch(batch[:0])
+		if batch == nil {
 			buffers.Frames.Put(buffer, frame)
 			return
 		}
-		frame = appendDataStart(append(frame[:0], s.dataHeader...), first, len(batch))
+		frame = s.startDataFrame(frame, first, len(batch))
 		for _, queued := range batch {
 			frame = appendSizedRecord(frame, queued.record)
 		}
@@ -237,20 +243,25 @@ func (s *sender) sendQueued() {
 	}
 }
 
-// seal completes a frame with its trailer and checksum. The caller must have set s.busy.
-func (s *sender) seal(frame []byte) []byte {
-	frame = binary.AppendUvarint(frame, uint64(time.Since(s.lastFinished).Microseconds()))
-	return seal(binary.AppendUvarint(frame, s.bus.capabilities.database))
+// startDataFrame overwrites buffer with the start of a frame of count messages. first is the first sequence number.
+func (s *sender) startDataFrame(buffer []byte, first uint64, count int) []byte {
+	frame := append(buffer[:0], s.dataHeader...)
+	return appendDataStart(frame, first, count)
 }
 
-// send passes a frame to the transport, and records the result for Bus.SendError. It does not record a failure if ctx
-// ended within slowSend, which says nothing about the broker. If the transport does not echo frames, send also delivers
-// the frame to this bus's own subscriptions.
+// seal completes a frame with its trailer and checksum. The caller holds s.busy.
+func (s *sender) seal(frame []byte) []byte {
+	frame = appendTrailer(frame, time.Since(s.lastFinished), s.bus.capabilities.database)
+	return seal(frame)
+}
+
+// send passes a frame to the transport, and records the result for Bus.SendError.
 func (s *sender) send(ctx context.Context, frame Frame) error {
 	began := time.Now()
 	err := s.bus.options.Transport.Send(ctx, frame)
-	if err != nil && ctx.Err() != nil && time.Since(began) < slowSend {
-		return err
+	interrupted := err != nil && ctx.Err() != nil && time.Since(began) < slowSend
+	if interrupted {
+		return err // this failure says nothing about the broker
 	}
 	if err == nil || errors.Is(err, ErrTooLarge) {
 		s.sendErr.Store(nil)
@@ -266,7 +277,8 @@ func (s *sender) send(ctx context.Context, frame Frame) error {
 	return nil
 }
 
-// loopBack delivers a sent frame to this bus's own subscriptions, unless the transport echoes frames to their sender.
+// loopBack delivers a sent frame to this bus's own subscriptions, unless the transport echoes frames to their
+// publisher.
 func (b *Bus) loopBack(frame Frame) {
 	if b.capabilities.Echo {
 		return

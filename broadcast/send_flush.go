@@ -32,11 +32,12 @@ func (b *Bus) Flush(ctx context.Context) error {
 	return errors.Join(failures...)
 }
 
-// A flushMark is the place of one Flush call in a sender's queue.
+// A flushMark is the place of one Flush call in a sender's queue. When all earlier messages are finished, its channel
+// done receives the error of a dropped message from Enqueue, or nil.
 type flushMark struct {
-	queuedMessage // done receives the error of a dropped enqueued message, or nil, once all earlier messages are finished
-	sender        *sender
-	err           error // what Flush has received from done
+	queuedMessage
+	sender *sender
+	err    error // what Flush has received from done
 }
 
 // flush appends a mark to the queue. It returns nil if there is nothing to wait for or to report.
@@ -48,12 +49,17 @@ func (s *sender) flush() *flushMark {
 	case s.busy: // the sending goroutine answers mark after the messages before it
 		s.queue.pushBack(&mark.queuedMessage)
 	case s.flushErr != nil:
-		mark.done <- s.flushErr
-		s.flushErr = nil
+		s.answerFlushLocked(&mark.queuedMessage)
 	default:
 		return nil
 	}
 	return mark
+}
+
+// answerFlushLocked ends the wait of a Flush call, and passes it the error of a dropped message, if there is one.
+func (s *sender) answerFlushLocked(mark *queuedMessage) {
+	mark.done <- s.flushErr
+	s.flushErr = nil
 }
 
 // abandon withdraws the mark of a Flush call that has given up, and leaves its error to the next call.

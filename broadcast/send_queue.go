@@ -9,12 +9,12 @@ import (
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
-// queuedMessage is one message in the send queue. An entry without a record is a marker that Flush waits for.
+// A queuedMessage is one entry of the send queue: a message, or the mark of a Flush call.
 type queuedMessage struct {
 	sendQueueLinks
-	record    []byte
-	size      int
-	deadline  time.Time
+	record    []byte     // the encoded message; nil for a flushMark
+	size      int        // the bytes reserved in the outboxLimit
+	deadline  time.Time  // when Options.OutboxTimeout ends
 	done      chan error // receives the result; nil for a message from Enqueue
 	abandoned bool       // its Publish call has stopped waiting, so drop it unless a send was tried
 	alone     bool       // send it in its own frame, because its batch was too large
@@ -23,9 +23,15 @@ type queuedMessage struct {
 	seq       uint64     // its sequence number, assigned when it is put in a frame
 
 	span        telemetry.Publish // set only for a message from Enqueue
-	payloadSize int               // size of the payload, for the span
+	payloadSize int               // for the span
 	receipt     receipt.Func      // may be nil
 }
+
+// isFlushMark reports whether an entry of the queue stands for a Flush call.
+func (m *queuedMessage) isFlushMark() bool { return m.record == nil }
+
+// fromEnqueue reports whether no Publish call gets the message's result.
+func (m *queuedMessage) fromEnqueue() bool { return m.done == nil }
 
 func (s *sender) newQueuedMessage(record []byte) *queuedMessage {
 	return &queuedMessage{record: record, size: len(record), deadline: time.Now().Add(s.bus.options.OutboxTimeout)}
@@ -35,7 +41,8 @@ func (s *sender) newQueuedMessage(record []byte) *queuedMessage {
 func (s *sender) reserve(record []byte) error {
 	if len(record) > fitsAnywhere {
 		if limit := s.largestRecord(); len(record) > limit {
-			return fmt.Errorf("%w: %d bytes with headers, at most %d fit a frame on %q", ErrTooLarge, len(record), limit, s.topic)
+			return fmt.Errorf("%w: %d bytes with headers, at most %d fit a frame on %q",
+				ErrTooLarge, len(record), limit, s.topic)
 		}
 	}
 	if !s.bus.outbox.reserve(len(record)) {
@@ -49,7 +56,7 @@ func (s *sender) reserve(record []byte) error {
 const maxBatchBytes = 64 << 10
 
 // takeBatch removes the next frame's messages from the queue, and assigns their sequence numbers. If no message is
-// left, it releases the sender and returns nil.
+// left, it releases s.busy and returns nil.
 func (s *sender) takeBatch(batch []*queuedMessage) (_ []*queuedMessage, first uint64) {
 	limit := min(maxBatchBytes, s.bus.frameLimit(s.topic)-frameOverhead(s.dataHeader))
 	s.mu.Lock()
@@ -57,27 +64,27 @@ func (s *sender) takeBatch(batch []*queuedMessage) (_ []*queuedMessage, first ui
 	size := 0
 	for s.queue.first != nil {
 		queued := s.queue.first
-		if queued.record == nil { // no message, but a waiting Flush call: answer it after all earlier messages
+		if queued.isFlushMark() {
 			if len(batch) > 0 {
-				break
+				break // Flush also waits for this batch
 			}
-			queued.done <- s.flushErr
-			s.flushErr = nil
+			s.answerFlushLocked(queued)
 			s.queue.remove(queued)
 			continue
 		}
 		size += len(queued.record) + recordOverhead
-		if len(batch) > 0 && (size > limit || len(batch) == maxFrameRecords || queued.alone || batch[0].alone) {
-			break
+		if len(batch) > 0 {
+			full := size > limit || len(batch) == maxFrameRecords
+			if full || queued.alone || batch[0].alone {
+				break
+			}
 		}
 		batch = append(batch, queued)
 		queued.seq = s.sequence + uint64(len(batch))
 		s.queue.remove(queued)
 	}
 	if len(batch) == 0 {
-		s.busy = false
-		s.startLocked() // a heartbeat may have become due meanwhile
-		s.signalDrainedLocked()
+		s.releaseLocked()
 		return nil, 0
 	}
 	first = s.sequence + 1
@@ -102,8 +109,10 @@ type outboxLimit struct {
 
 // reserve reserves room for one message of size bytes, and reports false if the send queue is full.
 func (o *outboxLimit) reserve(size int) bool {
-	messages, bytes := o.messages.Add(1), o.bytes.Add(int64(size))
-	if messages > o.maxMessages || bytes > o.maxBytes && messages > 1 {
+	messages := o.messages.Add(1)
+	bytes := o.bytes.Add(int64(size))
+	tooManyBytes := bytes > o.maxBytes && messages > 1 // an empty queue takes a message of any size
+	if messages > o.maxMessages || tooManyBytes {
 		o.release(1, size)
 		return false
 	}

@@ -8,12 +8,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/broadcast/internal/buffers"
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 const (
-	sendTimeout   = 5 * time.Second
-	maxRetryDelay = 500 * time.Millisecond
+	sendTimeout   = 5 * time.Second        // limits one attempt to send a frame
+	maxRetryDelay = 500 * time.Millisecond // the longest pause between two attempts
 	// slowSend is how long a Send must have run before the end of its context counts as a failure of the broker.
 	slowSend = 500 * time.Millisecond
 )
@@ -21,37 +22,26 @@ const (
 // errInterrupted means that a send stopped because the publisher's context ended, not because the broker failed.
 var errInterrupted = errors.New("broadcast: the publisher's context has ended")
 
-// sendWithRetries retries a frame until the broker accepts it or refuses it permanently, all its messages time out, or
-// the bus is closed. It then reports the result to the publishers, except that it requeues a batch that was too large.
-// Each attempt sends the same bytes, so that subscribers recognize duplicates. first is the sequence number of the
-// frame's first message. err is the error of an earlier attempt, or nil.
-func (s *sender) sendWithRetries(frame Frame, first uint64, batch []*queuedMessage, err error) {
-	pause, timeout := background.Backoff{Max: maxRetryDelay}, sendTimeout
-	// The first attempt ended with the publisher's context, not by a failure of the broker, so retry at once. Use a
-	// short timeout, so that other publishers learn soon if the broker is unresponsive.
-	if errors.Is(err, errInterrupted) {
-		err, timeout = nil, 2*slowSend
-	}
-	for ; ; timeout = sendTimeout {
-		if err == nil {
-			ctx, cancel := context.WithTimeout(s.bus.sending, timeout)
-			err = s.send(ctx, frame)
-			cancel()
-		}
-		if err == nil {
-			break
-		}
-		if s.bus.sending.Err() != nil {
-			err = ErrClosed
-			break
-		}
-		if !retryable(err) || !s.expire(batch, err) {
-			break
-		}
-		s.bus.counters.retries.Add(1)
-		pause.Wait(s.bus.sending)
-		err = nil
-	}
+// retryInBackground passes a frame that sendInline could not send to a new goroutine, together with its buffer and
+// s.busy. That goroutine then sends the queue. The result lets the publisher wait for the message.
+func (s *sender) retryInBackground(buffer *[]byte, frame []byte, seq uint64, record []byte, err error) *queuedMessage {
+	queued := s.newQueuedMessage(record)
+	queued.record = nil // the publisher reuses the record's buffer, and the retry needs only the frame
+	queued.done = make(chan error, 1)
+	queued.tried = true
+	s.bus.running.Go(func() {
+		s.sendWithRetries(Frame{Topic: s.topic, Data: frame}, seq, []*queuedMessage{queued}, err)
+		buffers.Frames.Put(buffer, frame)
+		s.sendQueued()
+	})
+	return queued
+}
+
+// sendWithRetries sends the frame of a batch, and reports the result to the publishers. If the frame is too large, it
+// requeues the messages instead. first is the sequence number of the first message. earlier is the error of an earlier
+// attempt, or nil. The caller holds s.busy.
+func (s *sender) sendWithRetries(frame Frame, first uint64, batch []*queuedMessage, earlier error) {
+	err := s.retry(frame, batch, earlier)
 	if errors.Is(err, ErrTooLarge) {
 		if len(batch) > 1 {
 			s.requeueSingly(first, batch)
@@ -59,57 +49,84 @@ func (s *sender) sendWithRetries(frame Frame, first uint64, batch []*queuedMessa
 		}
 		// Reuse the sequence number only if a Publish call gets the error, and no earlier attempt may have arrived. A
 		// dropped message from Enqueue uses up its number, so that subscribers get a gap.
-		if queued := batch[0]; queued.done != nil && !queued.tried {
+		if queued := batch[0]; !queued.fromEnqueue() && !queued.tried {
 			s.reuseSequence(first, 1)
 		}
 	}
-	outcome := err
 	if err != nil {
-		outcome = s.undelivered(err)
+		err = s.undelivered(err)
 	}
-	size := 0
-	s.mu.Lock()
-	s.retryErr = nil
-	for _, queued := range batch {
-		size += queued.size
-		s.finishLocked(queued, outcome)
-	}
-	s.mu.Unlock()
-	s.bus.outbox.release(len(batch), size)
-	s.reportEnqueued(batch, outcome)
-	s.frameFinished()
+	s.finishBatch(batch, err)
 }
 
+// retry sends a frame until the broker accepts it or refuses it permanently, all its messages time out, or the bus is
+// closed. Each attempt sends the same bytes, so that subscribers recognize duplicates.
+func (s *sender) retry(frame Frame, batch []*queuedMessage, earlier error) error {
+	err := earlier
+	switch {
+	case earlier == nil:
+		err = s.sendWithin(sendTimeout, frame)
+	case errors.Is(earlier, errInterrupted):
+		// The broker has not failed, so retry at once. Use a short timeout, so that other publishers learn soon if the
+		// broker is unresponsive.
+		err = s.sendWithin(2*slowSend, frame)
+	}
+	pause := background.Backoff{Max: maxRetryDelay}
+	for err != nil {
+		if s.bus.sending.Err() != nil {
+			return ErrClosed
+		}
+		if !retryable(err) {
+			return err
+		}
+		if anyLeft := s.expire(batch, err); !anyLeft {
+			return err
+		}
+		s.bus.counters.retries.Add(1)
+		pause.Wait(s.bus.sending)
+		err = s.sendWithin(sendTimeout, frame)
+	}
+	return nil
+}
+
+// sendWithin makes one attempt to send a frame.
+func (s *sender) sendWithin(timeout time.Duration, frame Frame) error {
+	ctx, cancel := context.WithTimeout(s.bus.sending, timeout)
+	defer cancel()
+	return s.send(ctx, frame)
+}
+
+// retryable reports whether another attempt may succeed.
 func retryable(err error) bool {
 	return !errors.Is(err, ErrRejected) && !errors.Is(err, ErrTooLarge) && !errors.Is(err, ErrClosed)
 }
 
 // expire fails the messages whose deadline has passed, in the batch and in the queue. It reports whether the batch
 // still has a message to send.
-func (s *sender) expire(batch []*queuedMessage, cause error) bool {
+func (s *sender) expire(batch []*queuedMessage, cause error) (anyLeft bool) {
 	now := time.Now()
 	outcome := s.undelivered(cause)
-	hope, expired := false, []*queuedMessage(nil)
-	defer func() { s.reportEnqueued(expired, outcome) }()
+	var expired []*queuedMessage
+	defer func() { s.reportEnqueued(expired, outcome) }() // after the unlock
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.retryErr = cause
 	for _, queued := range batch {
 		queued.tried = true
 		if now.Before(queued.deadline) {
-			hope = true
-		} else if queued.done != nil {
+			anyLeft = true
+		} else if !queued.fromEnqueue() {
 			s.finishLocked(queued, outcome)
 		}
 	}
 	for s.queue.first != nil {
 		queued := s.queue.first
-		if queued.record == nil || now.Before(queued.deadline) {
+		if queued.isFlushMark() || now.Before(queued.deadline) {
 			break
 		}
 		s.queue.remove(queued)
 		s.bus.outbox.release(1, queued.size)
-		if queued.done == nil || queued.tried {
+		if queued.fromEnqueue() || queued.tried {
 			// Enqueue has reported success for this message, or a failed send may have delivered it. Skip a sequence
 			// number, so that subscribers get a gap.
 			s.sequence++
@@ -117,12 +134,11 @@ func (s *sender) expire(batch []*queuedMessage, cause error) bool {
 		s.finishLocked(queued, outcome)
 		expired = append(expired, queued)
 	}
-	return hope
+	return anyLeft
 }
 
 // requeueSingly requeues the messages of a frame that was too large, to be sent one per frame, because each may fit
-// alone. They get the same sequence numbers again, so subscribers recognize duplicates. The caller must have set
-// s.busy.
+// alone. They get the same sequence numbers again, so subscribers recognize duplicates. The caller holds s.busy.
 func (s *sender) requeueSingly(first uint64, batch []*queuedMessage) {
 	s.reuseSequence(first, len(batch))
 	s.frameFinished()
@@ -137,7 +153,7 @@ func (s *sender) requeueSingly(first uint64, batch []*queuedMessage) {
 }
 
 // reuseSequence frees the sequence numbers of a frame that the broker refused as too large. The next messages reuse the
-// numbers, so subscribers see no gap. The caller must have set s.busy.
+// numbers, so subscribers see no gap. The caller holds s.busy.
 func (s *sender) reuseSequence(first uint64, count int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,28 +162,45 @@ func (s *sender) reuseSequence(first uint64, count int) {
 	}
 }
 
+// finishBatch reports the outcome of a frame to its publishers, and frees the messages' room in the send queue.
+func (s *sender) finishBatch(batch []*queuedMessage, outcome error) {
+	size := 0
+	s.mu.Lock()
+	s.retryErr = nil
+	for _, queued := range batch {
+		size += queued.size
+		s.finishLocked(queued, outcome)
+	}
+	s.mu.Unlock()
+	s.bus.outbox.release(len(batch), size)
+	s.reportEnqueued(batch, outcome)
+	s.frameFinished()
+}
+
 // finishLocked passes the result of a message to its Publish call, at most once. For a message from Enqueue, it saves
 // an error for the next Flush.
 func (s *sender) finishLocked(queued *queuedMessage, outcome error) {
-	if queued.receipt != nil && !queued.finished {
+	if queued.finished {
+		return
+	}
+	if queued.receipt != nil {
 		queued.receipt(outcome)
 	}
-	switch {
-	case queued.finished:
-	case queued.done != nil:
+	if !queued.fromEnqueue() {
 		queued.done <- outcome
-	case outcome != nil:
-		s.flushErr, s.dropped = outcome, true
+	} else if outcome != nil {
+		s.flushErr = outcome
+		s.heartbeat.dropped = true
 	}
 	queued.finished = true
 }
 
-// reportEnqueued ends the spans of the messages in left that came from Enqueue. If cause is not nil, it also counts and
-// logs them as dropped, because no caller waits for their error.
-func (s *sender) reportEnqueued(left []*queuedMessage, cause error) {
+// reportEnqueued ends the spans of the finished messages that came from Enqueue. If cause is not nil, it also counts
+// and logs them as dropped, because no caller waits for their error.
+func (s *sender) reportEnqueued(finished []*queuedMessage, cause error) {
 	messages := 0
-	for _, queued := range left {
-		if queued.done == nil {
+	for _, queued := range finished {
+		if queued.fromEnqueue() {
 			s.bus.endSpan(queued.span, queued.seq, queued.payloadSize, cause)
 			messages++
 		}
@@ -180,11 +213,14 @@ func (s *sender) reportEnqueued(left []*queuedMessage, cause error) {
 	more, ok := s.dropLog.allow()
 	s.mu.Unlock()
 	if ok {
-		s.bus.options.Logger.LogAttrs(context.Background(), slog.LevelError, "broadcast: enqueued messages were not delivered",
-			slog.String("topic", s.topic), slog.Int("messages", messages), slog.Any("error", cause), slog.Int("more", more))
+		s.bus.options.Logger.LogAttrs(context.Background(), slog.LevelError,
+			"broadcast: enqueued messages were not delivered",
+			slog.String("topic", s.topic), slog.Int("messages", messages),
+			slog.Any("error", cause), slog.Int("more", more))
 	}
 }
 
+// undelivered returns the error that a publisher gets for a message that the broker has not accepted.
 func (s *sender) undelivered(cause error) error {
 	if errors.Is(cause, ErrClosed) {
 		return fmt.Errorf("%w: %w", ErrUndelivered, ErrClosed)

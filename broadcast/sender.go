@@ -8,16 +8,25 @@ import (
 
 // A sender is the sending side of one topic. It has at most one frame in flight, which preserves the order on every
 // transport. That also batches messages without a timer: the messages that are published during a send share the next
-// frame. If the sender is idle, the publisher's own goroutine sends its message at once.
+// frame.
+//
+// Only the goroutine that holds the flag busy may send. Unlike a mutex, busy is held during I/O, and nobody waits for
+// it:
+//
+//   - publish takes it if the sender is idle. sendInline then releases it, or passes it to retryInBackground.
+//   - startLocked takes it for a new goroutine, which runs sendQueued.
+//   - Both kinds of goroutine end in sendQueued, where takeBatch releases it once the queue is empty.
+//
+// Only Bus.Close sends without it: the last heartbeat, after drained is closed.
 type sender struct {
 	bus             *Bus
 	topic           string
-	dataHeader      []byte
-	heartbeatHeader []byte
+	dataHeader      []byte                // the first bytes of each frame of messages
+	heartbeatHeader []byte                // the first bytes of each heartbeat
 	sendErr         atomic.Pointer[error] // why the broker did not accept the last frame, or nil
 
 	mu           sync.Mutex
-	busy         bool          // a goroutine is sending, and has exclusive use of the sender
+	busy         bool          // a goroutine is sending
 	closed       bool          // the sender accepts no more messages
 	drained      chan struct{} // closed when the sender is closed and idle
 	drainedOnce  sync.Once     // closes drained
@@ -26,18 +35,21 @@ type sender struct {
 	lastFinished time.Time     // when the last frame of messages was sent or given up; written only while busy
 	flushErr     error         // why an enqueued message was dropped; the next Flush returns it
 	retryErr     error         // the last error of the frame that is being retried
-	dropLog      logLimit
-	heartbeatState
+	dropLog      logLimit      // limits the log records about dropped messages
+	heartbeat    heartbeatState
 }
 
 func newSender(bus *Bus, topic string) *sender {
 	s := &sender{
-		bus: bus, topic: topic, drained: make(chan struct{}), lastFinished: time.Now(),
+		bus:             bus,
+		topic:           topic,
 		dataHeader:      frameHeader(kindData, bus.options.Origin, bus.epoch, topic),
 		heartbeatHeader: frameHeader(kindHeartbeat, bus.options.Origin, bus.epoch, topic),
+		drained:         make(chan struct{}),
+		lastFinished:    time.Now(),
 	}
-	s.timer, s.doublings = time.AfterFunc(restInterval, s.onHeartbeatTimer), restHeartbeats
-	s.timer.Stop()
+	s.heartbeat.timer = time.AfterFunc(restInterval, s.onHeartbeatTimer)
+	s.stopHeartbeatsLocked()
 	return s
 }
 
@@ -62,17 +74,21 @@ func (b *Bus) senderFor(topic string) (*sender, error) {
 // startLocked starts a sending goroutine if messages are queued or a heartbeat is due. If the sender is busy, the
 // goroutine that is sending picks up that work instead.
 func (s *sender) startLocked() {
-	if !s.busy && (s.queue.first != nil || s.due) {
+	if !s.busy && (s.queue.first != nil || s.heartbeat.due) {
 		s.busy = true
 		s.bus.running.Go(s.sendQueued)
 	}
 }
 
-// release releases the sender after a publisher has sent its own frame. If messages were queued meanwhile, it starts a
-// goroutine to send them.
+// release gives up s.busy. If messages were queued meanwhile, or a heartbeat has become due, it starts a goroutine to
+// send them.
 func (s *sender) release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.releaseLocked()
+}
+
+func (s *sender) releaseLocked() {
 	s.busy = false
 	s.startLocked()
 	s.signalDrainedLocked()
@@ -82,8 +98,9 @@ func (s *sender) release() {
 func (s *sender) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.closed, s.due = true, false
-	s.timer.Stop()
+	s.closed = true
+	s.heartbeat.due = false
+	s.heartbeat.timer.Stop()
 	s.signalDrainedLocked()
 }
 

@@ -27,10 +27,21 @@ func (s *sender) largestRecord() int {
 	return max(s.bus.frameLimit(s.topic)-frameOverhead(s.dataHeader)-recordOverhead, 0)
 }
 
+// recordSizeHint estimates the size of an encoded message.
 func recordSizeHint(m *Message) int {
 	size := 16 + len(m.Type) + len(m.Payload)
 	for name, value := range m.Headers {
 		size += 6 + len(name) + len(value)
 	}
 	return size
+}
+
+// fitsWithHeaders reports whether a message stays within all limits if it gets these headers.
+func (b *Bus) fitsWithHeaders(m *Message, headers map[string]string) bool {
+	candidate := Message{Topic: m.Topic, Type: m.Type, Headers: headers, Payload: m.Payload}
+	if validateMessage(&candidate) != nil {
+		return false
+	}
+	size := recordSizeHint(&candidate)
+	return size <= fitsAnywhere || size <= b.MaxPayload(m.Topic)+maxRecordHeader
 }

@@ -47,6 +47,19 @@ func frameHeader(kind byte, origin string, epoch uint64, topic string) []byte {
 	return wire.AppendString(header, topic)
 }
 
+// appendHeartbeat encodes the body of a heartbeat.
+func appendHeartbeat(frame []byte, h heartbeat) []byte {
+	frame = append(frame, h.flags)
+	frame = binary.AppendUvarint(frame, h.last)
+	return binary.AppendUvarint(frame, uint64(h.interval/time.Millisecond))
+}
+
+// appendTrailer encodes the fields idle and database of a [frame].
+func appendTrailer(frame []byte, idle time.Duration, database uint64) []byte {
+	frame = binary.AppendUvarint(frame, uint64(idle.Microseconds()))
+	return binary.AppendUvarint(frame, database)
+}
+
 // seal appends the checksum.
 func seal(frame []byte) []byte {
 	return binary.LittleEndian.AppendUint32(frame, crc32.Checksum(frame, castagnoli))
@@ -121,13 +134,22 @@ type frame struct {
 	count   int    // data frame: number of records
 	records []byte // data frame: the unread records, each with its length prefix
 
-	last     uint64        // heartbeat: the highest sequence number published
-	interval time.Duration // heartbeat: the longest time until the next heartbeat
-	flags    byte          // heartbeat: the flag constants, and the heartbeat's serial number
+	heartbeat // zero in a data frame
 
 	idle     time.Duration // the publisher had sent no message for this long: see receiver.originOf
 	database uint64        // the publisher's Redis database plus 1, or 0 for any: see Capabilities.database
 }
+
+// A heartbeat is the body of a frame without messages.
+type heartbeat struct {
+	flags    byte          // the flag constants, and the heartbeat's serial number
+	last     uint64        // the highest sequence number published
+	interval time.Duration // the longest time until the next heartbeat
+}
+
+func (h heartbeat) has(flag byte) bool { return h.flags&flag != 0 }
+
+func (h heartbeat) serial() byte { return h.flags >> serialShift }
 
 const (
 	flagSubscribed = 1 << iota // the publisher also subscribes to the topic
@@ -186,7 +208,9 @@ func parseFrame(data []byte) (frame, error) {
 	for range f.count {
 		r.Bytes(len(r.Rest))
 	}
-	f.idle, f.database = time.Duration(r.Uvarint())*time.Microsecond, r.Uvarint() // both 0 without a trailer
+	// Both fields are 0 without a trailer.
+	f.idle = time.Duration(r.Uvarint()) * time.Microsecond
+	f.database = r.Uvarint()
 	return f, nil
 }
 

@@ -164,18 +164,18 @@ func TestPinnedMessagesAreRead(t *testing.T) {
 }
 
 func TestPinnedHeartbeatsAreRead(t *testing.T) {
-	type heartbeat struct {
+	type fields struct {
 		flags          byte
 		last           uint64
 		interval, idle time.Duration
 	}
-	for pinned, want := range map[string]heartbeat{
+	for pinned, want := range map[string]fields{
 		pinnedSubscribed: {1<<serialShift | flagSubscribed, 0, time.Second, 0},
 		pinnedResting:    {2<<serialShift | flagResting, 0, time.Hour, 0},
 		pinnedLeaving:    {3<<serialShift | flagLeaving, 4, 2 * time.Second, 100 * time.Millisecond},
 	} {
 		f := parsePinned(t, pinned)
-		if got := (heartbeat{f.flags, f.last, f.interval, f.idle}); f.kind != kindHeartbeat || got != want {
+		if got := (fields{f.flags, f.last, f.interval, f.idle}); f.kind != kindHeartbeat || got != want {
 			t.Errorf("%s has the kind %d and %+v, want a heartbeat with %+v", pinned, f.kind, got, want)
 		}
 	}
