@@ -57,6 +57,7 @@ func (s *Subscription) run() {
 	}
 }
 
+// handleMessage calls Handler.Message within a process span.
 func (s *Subscription) handleMessage(m Message) {
 	if s.untraced {
 		_ = s.handler.Message(s.ctx, m) // a reloader's handler cannot fail
@@ -72,7 +73,10 @@ func (s *Subscription) handleMessage(m Message) {
 			s.failed(ctx, "broadcast: handler failed", err, slog.String("message", m.name()))
 		}
 	}()
-	usercode.Catch(func() { err = usercode.Error(s.handler.Message(ctx, m), nil) }, func(ending *usercode.Ending) { err = &panicError{ending} })
+	usercode.Catch(
+		func() { err = usercode.Error(s.handler.Message(ctx, m), nil) },
+		func(ending *usercode.Ending) { err = &panicError{ending} },
+	)
 }
 
 // startProcess starts the process span of a message.
@@ -85,14 +89,19 @@ func (b *Bus) startProcess(ctx context.Context, m *Message) (context.Context, te
 	return ctx, process
 }
 
+// handleGap logs a gap, and calls Handler.Gap.
 func (s *Subscription) handleGap(gap Gap) {
 	if gap.Reason == Resumed || gap.Reason == NewOrigin {
 		s.bus.options.Logger.LogAttrs(s.ctx, slog.LevelDebug, "broadcast: gap", slog.String("gap", gap.String()))
 	} else if more, ok := s.gaps.allow(); ok {
-		s.bus.options.Logger.LogAttrs(s.ctx, slog.LevelWarn, "broadcast: gap", slog.String("gap", gap.String()), slog.Int("more", more))
+		s.bus.options.Logger.LogAttrs(s.ctx, slog.LevelWarn, "broadcast: gap",
+			slog.String("gap", gap.String()), slog.Int("more", more))
 	}
 	if s.handler.Gap != nil {
-		usercode.Catch(func() { s.handler.Gap(s.ctx, gap) }, func(ending *usercode.Ending) { s.failed(s.ctx, "broadcast: gap handler failed", &panicError{ending}) })
+		usercode.Catch(
+			func() { s.handler.Gap(s.ctx, gap) },
+			func(ending *usercode.Ending) { s.failed(s.ctx, "broadcast: gap handler failed", &panicError{ending}) },
+		)
 	}
 }
 

@@ -11,28 +11,29 @@ import (
 
 // A handlerQueue holds the messages and gaps that wait for one subscription's handler. Pushing never blocks: a message
 // that does not fit is dropped, and an Overflow gap takes its place.
+//
+// The position of an item is the total number of items before it, including those that the handler has taken.
 type handlerQueue struct {
 	mu      sync.Mutex
-	filled  sync.Cond
+	filled  sync.Cond // wakes pop
 	ring    []item
-	head    int
-	count   int
-	waiting bool
+	head    int  // index of the oldest item in ring
+	count   int  // number of items in ring
+	waiting bool // pop waits for filled
 	closed  bool
 
-	messages, bytes       int
+	messages, bytes       int // the waiting messages, and the size of their payloads
 	maxMessages, maxBytes int
-	overflowing           bool
+	overflowing           bool // messages are dropped until half the queue is free
 
-	down          bool // the transport's last report was that the connection is down
-	lostWhileDown bool // the bus found a loss while down, so the gap that ends the outage must have MustFlush, not Resumed
-
-	targets []mergeTarget     // at most one for each reason, in queue order
-	newest  map[string]uint64 // by origin: the position of its last waiting message, if a target preceded that message
-	replays bool              // the transport has Capabilities.Replay
-
-	lastMessage uint64 // the position of the newest message
-	trailing    Gap    // the gap that pushTrailing will queue, if its Reason is set
+	// These fields serve to queue and merge gaps: see handler_queue_gaps.go.
+	down          bool              // the transport's last report was that the connection is down
+	lostWhileDown bool              // the gap that ends the outage must have MustFlush, not Resumed
+	targets       []mergeTarget     // at most one for each reason, in queue order
+	newest        map[string]uint64 // by origin: the position of its last waiting message, if a target preceded it
+	replays       bool              // the transport has Capabilities.Replay
+	lastMessage   uint64            // the position of the newest message
+	trailing      Gap               // the gap that pushTrailing will queue, if its Reason is set
 
 	popped   uint64 // total number of items passed to the handler
 	handling bool   // the handler is still processing the last popped item
@@ -55,9 +56,9 @@ func newHandlerQueue(maxMessages, maxBytes int) *handlerQueue {
 type pushResult uint8
 
 const (
-	accepted   pushResult = iota
-	overflowed            // dropped, and a new Overflow gap was queued in its place
-	dropped               // dropped, and an earlier Overflow gap covers it
+	accepted   pushResult = iota // queued, or ignored by a closed queue
+	overflowed                   // dropped, and a new Overflow gap was queued in its place
+	dropped                      // dropped, and an earlier Overflow gap covers it
 )
 
 // pushMessage adds a message, if there is room.
@@ -75,7 +76,8 @@ func (q *handlerQueue) pushMessage(m Message) pushResult {
 		}
 		q.overflowing = false
 	}
-	if q.messages >= q.maxMessages || q.messages > 0 && q.bytes+len(m.Payload) > q.maxBytes {
+	tooManyBytes := q.messages > 0 && q.bytes+len(m.Payload) > q.maxBytes // an empty queue takes any message
+	if q.messages >= q.maxMessages || tooManyBytes {
 		q.overflowing = true
 		q.appendGap(q.openIfDown(Gap{Reason: Overflow, Topic: m.Topic}))
 		return overflowed

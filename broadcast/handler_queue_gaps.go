@@ -60,9 +60,11 @@ func (q *handlerQueue) pushLoss(gap Gap, sent lossTime) {
 	}
 }
 
+// openIfDown makes a gap open while the connection is down, and records that loss for the end of the outage.
 func (q *handlerQueue) openIfDown(gap Gap) Gap {
 	if q.down {
-		gap.Open, q.lostWhileDown = true, true
+		gap.Open = true
+		q.lostWhileDown = true
 	}
 	return gap
 }
@@ -107,7 +109,7 @@ func (q *handlerQueue) pushTrailing() {
 	}
 }
 
-// appendGap appends a gap.
+// appendGap adds a gap to the end of the queue. The caller holds q.mu.
 func (q *handlerQueue) appendGap(gap Gap) {
 	if q.closed {
 		return

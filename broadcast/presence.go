@@ -36,9 +36,11 @@ func (r *receiver) presence() []Presence {
 		})
 	}
 	for _, epochs := range r.origins {
-		for _, i := range epochs {
-			if i.subscribed && !i.left && !r.bus.isOwn([]byte(i.origin), i.epoch) {
-				present = append(present, Presence{Origin: i.origin, Epoch: i.epoch, Since: i.firstFrame, Heard: i.lastFrame})
+		for _, from := range epochs {
+			if from.subscribed && !from.left && !r.bus.isOwn([]byte(from.origin), from.epoch) {
+				present = append(present, Presence{
+					Origin: from.origin, Epoch: from.epoch, Since: from.firstFrame, Heard: from.lastFrame,
+				})
 			}
 		}
 	}

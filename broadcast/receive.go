@@ -7,6 +7,12 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 )
 
+// This file follows a frame from the transport to the handlers' queues, in call order:
+//
+//	Frame → receiveData → receiveRecord → decode → dispatch → push → (handler queue)
+//
+// The gaps take the same queues, through Gap and reportGap. handler.go continues on each subscription's goroutine.
+
 // Frame implements [Receiver].
 func (r *receiver) Frame(data []byte) {
 	if isPlain(data) {
@@ -16,12 +22,8 @@ func (r *receiver) Frame(data []byte) {
 		return
 	}
 	f, err := parseFrame(data)
-	switch database := r.bus.capabilities.database; {
-	case err != nil:
-	case string(f.topic) != r.topic, f.database != database && f.database != 0 && database != 0:
-		err = errMisrouted
-	case len(data) > r.bus.options.MaxFrameBytes:
-		err = errCorrupted
+	if err == nil {
+		err = r.check(&f, len(data))
 	}
 	if err != nil {
 		r.refuse(err)
@@ -39,23 +41,27 @@ func (r *receiver) Frame(data []byte) {
 	from := r.originOf(&f, now)
 	from.lastFrame = now
 	from.sentBefore = now.Add(-f.idle)
-	if f.kind == kindHeartbeat {
-		if !own {
-			r.detectOutage(from, &f, now)
-		}
-		r.receiveHeartbeat(from, &f, now)
+	if f.kind == kindData {
+		r.receiveData(from, &f, now)
 		return
 	}
-	from.resting = false
-	for n := f.first; n < f.first+uint64(f.count); n++ {
-		record, err := f.next()
-		if err != nil {
-			r.reportGap(Gap{Reason: Unreadable, Origin: from.origin})
-			r.bus.counters.refused(err)
-			return
-		}
-		r.receiveRecord(from, n, record, now)
+	if !own {
+		r.detectOutage(from, f.serial(), now)
 	}
+	r.receiveHeartbeat(from, f.heartbeat, now)
+}
+
+// check returns why a well-formed frame of size bytes is not for this receiver, or nil.
+func (r *receiver) check(f *frame, size int) error {
+	database := r.bus.capabilities.database
+	otherDatabase := f.database != database && f.database != 0 && database != 0
+	if string(f.topic) != r.topic || otherDatabase {
+		return errMisrouted
+	}
+	if size > r.bus.options.MaxFrameBytes {
+		return errCorrupted
+	}
+	return nil
 }
 
 // refuse counts a frame that cannot be used. A damaged or newer frame of this library may have carried messages, so
@@ -70,49 +76,60 @@ func (r *receiver) refuse(err error) {
 	r.reportGap(Gap{Reason: Unreadable})
 }
 
-// receiveRecord handles message number n of a publisher. It drops a duplicate, and delivers the next expected message.
-// If earlier messages are missing, an ordered transport has lost them, so receiveRecord reports a gap first. On other
-// transports it holds the message back until they arrive.
-func (r *receiver) receiveRecord(from *originState, n uint64, record []byte, now time.Time) {
-	verdict := from.place(n)
+// receiveData handles the messages of a frame.
+func (r *receiver) receiveData(from *originState, f *frame, now time.Time) {
+	from.resting = false
+	for seq := f.first; seq < f.first+uint64(f.count); seq++ {
+		record, err := f.next()
+		if err != nil {
+			r.reportGap(Gap{Reason: Unreadable, Origin: from.origin})
+			r.bus.counters.refused(err)
+			return
+		}
+		r.receiveRecord(from, seq, record, now)
+	}
+}
+
+// receiveRecord handles one encoded message. It drops a duplicate, and delivers the next expected message. If earlier
+// messages are missing, an ordered transport has lost them, so receiveRecord reports a gap first. On other transports
+// it holds the message back until they arrive.
+func (r *receiver) receiveRecord(from *originState, seq uint64, record []byte, now time.Time) {
+	verdict := from.place(seq)
 	if verdict == ahead && r.bus.capabilities.Ordered {
-		r.skipMissing(from, n)
-		verdict = from.place(n)
-	} else if verdict == ahead && n-from.next >= maxHeld {
-		r.skipMissing(from, n-maxHeld+1)
-		verdict = from.place(n)
+		r.skipMissing(from, seq)
+		verdict = from.place(seq)
+	} else if verdict == ahead && seq-from.next >= maxHeld {
+		r.skipMissing(from, seq-maxHeld+1)
+		verdict = from.place(seq)
 	}
 	switch verdict {
 	case duplicate:
 		r.bus.counters.duplicates.Add(1)
 	case due:
-		if m, ok := r.decode(from, n, record); ok {
+		if m, ok := r.decode(from, seq, record); ok {
 			r.dispatch(from, m)
 		}
 		r.dispatchHeld(from)
 	case ahead:
-		m, ok := r.decode(from, n, record)
-		if !ok {
-			return // treat the unreadable message as still missing
+		// An unreadable message counts as still missing.
+		if m, ok := r.decode(from, seq, record); ok {
+			r.holdBack(from, m, now)
 		}
-		if !from.hold(m, now) {
-			r.bus.counters.duplicates.Add(1)
-			return
-		}
-		r.awaitReorder(r.bus.options.ReorderWindow)
 	}
 }
 
-func (r *receiver) decode(from *originState, n uint64, record []byte) (Message, bool) {
-	m := Message{Origin: from.origin, Epoch: from.epoch, Seq: n, Topic: r.topic}
+// decode returns the message in a record. If the record is unreadable, decode reports a gap and returns false.
+func (r *receiver) decode(from *originState, seq uint64, record []byte) (Message, bool) {
+	m := Message{Origin: from.origin, Epoch: from.epoch, Seq: seq, Topic: r.topic}
 	if err := parseRecord(record, &m, &r.names); err != nil {
 		r.bus.counters.refused(err)
-		r.reportGap(Gap{Reason: Unreadable, Origin: from.origin, From: n, To: n})
+		r.reportGap(Gap{Reason: Unreadable, Origin: from.origin, From: seq, To: seq})
 		return m, false
 	}
 	return m, true
 }
 
+// dispatch queues a message for each subscription that wants it.
 func (r *receiver) dispatch(from *originState, m Message) {
 	own := from.epoch == r.bus.epoch && from.origin == r.bus.options.Origin
 	for _, s := range r.subscriptions {
@@ -128,13 +145,13 @@ func (r *receiver) push(s *Subscription, m Message) {
 	switch s.queue.pushMessage(m) {
 	case overflowed:
 		r.bus.countGap(r.topic, Overflow)
-		fallthrough
+		r.bus.counters.overflowed.Add(1)
 	case dropped:
 		r.bus.counters.overflowed.Add(1)
 	}
 }
 
-// Gap implements [Receiver].
+// Gap implements [Receiver]. It records the state of the connection, and queues the gap for all subscriptions.
 func (r *receiver) Gap(gap Gap) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -164,6 +181,7 @@ func (r *receiver) Gap(gap Gap) {
 // reportGap queues a gap that the receiver has detected for the subscriptions, in order with the messages.
 func (r *receiver) reportGap(gap Gap) { r.reportLoss(gap, anyTime) }
 
+// reportLoss is reportGap for a caller that may know when the missing messages were sent.
 func (r *receiver) reportLoss(gap Gap, sent lossTime) {
 	gap.Topic = r.topic
 	r.bus.countGap(r.topic, gap.Reason)

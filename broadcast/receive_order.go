@@ -2,6 +2,15 @@ package broadcast
 
 import "time"
 
+// holdBack keeps a message until its predecessors arrive, or Options.ReorderWindow has passed.
+func (r *receiver) holdBack(from *originState, m Message, now time.Time) {
+	if !from.hold(m, now) {
+		r.bus.counters.duplicates.Add(1)
+		return
+	}
+	r.awaitReorder(r.bus.options.ReorderWindow)
+}
+
 // skipMissing stops waiting for a publisher's messages below number n. It reports the missing ranges as gaps, and
 // delivers the held-back messages between them in order.
 func (r *receiver) skipMissing(from *originState, n uint64) {
@@ -34,6 +43,7 @@ func (r *receiver) dispatchHeld(from *originState) {
 	}
 }
 
+// awaitReorder starts the timer that calls skipOverdue, unless that timer is running.
 func (r *receiver) awaitReorder(window time.Duration) {
 	if !r.reordering {
 		r.reordering = true
@@ -41,6 +51,8 @@ func (r *receiver) awaitReorder(window time.Duration) {
 	}
 }
 
+// skipOverdue reports the messages that are still missing after Options.ReorderWindow. It restarts the timer if other
+// messages are missing.
 func (r *receiver) skipOverdue() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -49,23 +61,26 @@ func (r *receiver) skipOverdue() {
 	var earliest time.Time
 	for _, epochs := range r.origins {
 		for _, from := range epochs {
-			for {
-				resume, at, ok := from.overdue(r.bus.options.ReorderWindow)
-				if !ok {
-					break
-				}
-				if at.After(now) {
-					if earliest.IsZero() || at.Before(earliest) {
-						earliest = at
-					}
-					break
-				}
-				r.skipMissing(from, resume)
+			deadline, missing := r.skipOverdueOf(from, now)
+			if missing && (earliest.IsZero() || deadline.Before(earliest)) {
+				earliest = deadline
 			}
 		}
 	}
 	if !earliest.IsZero() {
 		r.awaitReorder(max(earliest.Sub(now), time.Millisecond))
+	}
+}
+
+// skipOverdueOf reports the overdue messages of one publisher. If more of its messages are missing, it returns when the
+// wait for them ends.
+func (r *receiver) skipOverdueOf(from *originState, now time.Time) (deadline time.Time, missing bool) {
+	for {
+		resume, at, ok := from.overdue(r.bus.options.ReorderWindow)
+		if !ok || at.After(now) {
+			return at, ok
+		}
+		r.skipMissing(from, resume)
 	}
 }
 
@@ -79,6 +94,7 @@ type sequence struct {
 	held        map[uint64]heldMessage // messages that arrived before their predecessors, by number
 }
 
+// A heldMessage has arrived before its predecessors.
 type heldMessage struct {
 	message Message
 	arrived time.Time
@@ -88,6 +104,7 @@ type heldMessage struct {
 // messages are reported as lost before Options.ReorderWindow has passed.
 const maxHeld = 1024
 
+// A verdict says how a message's sequence number relates to the next expected number.
 type verdict uint8
 
 const (
@@ -157,7 +174,8 @@ func (s *sequence) expect(last uint64, now time.Time) bool {
 		return false
 	}
 	if last > s.highest {
-		s.highest, s.announcedAt = last, now
+		s.highest = last
+		s.announcedAt = now
 	}
 	return true
 }

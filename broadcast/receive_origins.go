@@ -6,18 +6,19 @@ import (
 	"time"
 )
 
+// An originID identifies one run of a publisher.
 type originID struct {
 	origin string
 	epoch  uint64
 }
 
-// An originState is the receiver's state for one run of a publisher, identified by its origin and epoch.
+// An originState is the receiver's state for one run of a publisher.
 type originState struct {
 	sequence
 	originID
 	firstFrame    time.Time     // when its first frame arrived
 	lastFrame     time.Time     // when its last frame arrived
-	sentBefore    time.Time     // it had sent all messages before that frame by then
+	sentBefore    time.Time     // the messages that precede its last frame were sent before this time
 	interval      time.Duration // the longest time until its next heartbeat, as it announced
 	serial        byte          // serial number of its last heartbeat; 0 if unknown
 	lastHeartbeat time.Time     // when its last heartbeat arrived
@@ -30,40 +31,52 @@ type originState struct {
 
 // originOf returns the state of a frame's publisher, and creates that state at the publisher's first frame.
 func (r *receiver) originOf(f *frame, now time.Time) *originState {
-	known := r.origins[string(f.origin)]
-	if at := slices.IndexFunc(known, func(i *originState) bool { return i.epoch == f.epoch }); at >= 0 {
-		return known[at]
+	epochs := r.origins[string(f.origin)]
+	for _, from := range epochs {
+		if from.epoch == f.epoch {
+			return from
+		}
 	}
-	origin, isNew := string(f.origin), true
-	if back := r.dormant[originID{origin, f.epoch}]; back != nil {
-		delete(r.dormant, back.originID)
+	id := originID{string(f.origin), f.epoch}
+	from := r.dormant[id]
+	if from != nil {
+		delete(r.dormant, id)
 		// Treat the returning publisher's next heartbeat as a new subscription, so that this node soon sends its own
 		// heartbeat and the publisher learns of it.
-		back.subscribed = false
-		r.origins[origin] = append(known, back)
-		return back
+		from.subscribed = false
+	} else {
+		from = r.newOrigin(id, f, now)
 	}
-	for _, old := range known {
+	r.origins[id.origin] = append(epochs, from)
+	return from
+}
+
+// newOrigin returns the state of a publisher whose first frame is f. It reports a gap if that publisher has restarted.
+func (r *receiver) newOrigin(id originID, f *frame, now time.Time) *originState {
+	restarted := false
+	for _, old := range r.origins[id.origin] {
 		if !old.left && !old.resting {
 			// The publisher has restarted without closing, so its last messages may be lost. This gap also covers the
 			// messages that the new run sent before this frame.
-			r.reportGap(Gap{Reason: EpochChanged, Origin: origin})
+			r.reportGap(Gap{Reason: EpochChanged, Origin: id.origin})
 			old.left = true
-			isNew = false
+			restarted = true
 		}
 	}
-	made := &originState{
-		originID: originID{origin, f.epoch}, firstFrame: now, isNew: isNew,
-		interval: idleHeartbeats * r.bus.options.Heartbeat,
-		sequence: sequence{next: 1},
+	from := &originState{
+		sequence:   sequence{next: 1},
+		originID:   id,
+		firstFrame: now,
+		interval:   idleHeartbeats * r.bus.options.Heartbeat,
+		isNew:      !restarted,
 	}
-	if !isNew && r.bus.capabilities.Ordered || r.subscribedWithin(f.idle, now) {
-		// Skip the publisher's earlier messages without another gap. Either the EpochChanged gap covers them and they
-		// cannot arrive late, or they are older than every subscription.
-		made.next = max(f.first, f.last+1)
+	// The publisher's earlier messages need no further gap in two cases. The EpochChanged gap covers them, and they
+	// cannot arrive late. Or they are older than every subscription.
+	covered := restarted && r.bus.capabilities.Ordered
+	if covered || r.subscribedWithin(f.idle, now) {
+		from.next = max(f.first, f.last+1)
 	}
-	r.origins[origin] = append(known, made)
-	return made
+	return from
 }
 
 // subscribedWithin reports whether all subscriptions began less than period ago. Another node measured period, so the
@@ -84,20 +97,28 @@ func (r *receiver) forgetSilent() {
 	}
 	for name, epochs := range r.origins {
 		r.origins[name] = slices.DeleteFunc(epochs, func(from *originState) bool {
-			if silence := r.silenceLimit(from); now.Sub(from.lastFrame) < silence || now.Sub(r.upSince) < silence {
-				return false
+			limit := r.silenceLimit(from)
+			silent := now.Sub(from.lastFrame) >= limit && now.Sub(r.upSince) >= limit
+			if silent {
+				r.retire(from)
 			}
-			if from.timedOut = !from.left && !from.resting; from.timedOut && from.next > 1 && r.mayHaveLostEnd(from) {
-				r.reportGap(Gap{Reason: OriginLost, Origin: from.origin, From: from.next})
-			}
-			if !from.left {
-				r.keepDormant(from)
-			}
-			return true
+			return silent
 		})
 		if len(r.origins[name]) == 0 {
 			delete(r.origins, name)
 		}
+	}
+}
+
+// retire handles a publisher that has become silent. Unless the publisher has left for good, it may return.
+func (r *receiver) retire(from *originState) {
+	from.timedOut = !from.left && !from.resting
+	hasPublished := from.next > 1
+	if from.timedOut && hasPublished && r.mayHaveLostEnd(from) {
+		r.reportGap(Gap{Reason: OriginLost, Origin: from.origin, From: from.next})
+	}
+	if !from.left {
+		r.keepDormant(from)
 	}
 }
 
@@ -122,7 +143,8 @@ const maxDormant = 1024
 // is full, keepDormant evicts the publisher that has been inactive longest.
 func (r *receiver) keepDormant(from *originState) {
 	if len(r.dormant) >= maxDormant {
-		oldest := slices.MinFunc(slices.Collect(maps.Values(r.dormant)), func(a, b *originState) int { return a.lastFrame.Compare(b.lastFrame) })
+		byLastFrame := func(a, b *originState) int { return a.lastFrame.Compare(b.lastFrame) }
+		oldest := slices.MinFunc(slices.Collect(maps.Values(r.dormant)), byLastFrame)
 		delete(r.dormant, oldest.originID)
 	}
 	r.dormant[from.originID] = from
