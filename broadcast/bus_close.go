@@ -46,7 +46,8 @@ func (b *Bus) Close(ctx context.Context) error {
 	for _, r := range reloaders {
 		failures = append(failures, r.close(ctx))
 	}
-	failures = append(failures, b.options.Transport.Close(ctx), b.awaitSenders(ctx, senders))
+	failures = append(failures, b.options.Transport.Close(ctx))
+	failures = append(failures, b.awaitSenders(ctx, senders))
 	if b.ownTelemetry != nil {
 		failures = append(failures, b.ownTelemetry.Close())
 	}
@@ -60,6 +61,7 @@ func (b *Bus) isClosing() bool {
 	return b.closing
 }
 
+// closeSenders makes all senders reject new messages, and returns them.
 func (b *Bus) closeSenders() []*sender {
 	// b.closing is already set, so no sender is created during this loop.
 	var senders []*sender
@@ -74,6 +76,7 @@ func (b *Bus) closeSenders() []*sender {
 // lost goodbye only makes those nodes report a gap (possibly missed messages) to their subscribers.
 const goodbyeTimeout = time.Second
 
+// sayGoodbye sends a last heartbeat on each topic, which says that this node is leaving.
 func (b *Bus) sayGoodbye(ctx context.Context, senders []*sender) {
 	ctx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
 	defer cancel()

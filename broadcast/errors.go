@@ -46,7 +46,15 @@ const (
 )
 
 func (r refusal) Error() string {
-	return "broadcast: the frame is " + [...]string{"corrupted", "not of this library", "truncated", "of a newer version", "misrouted"}[r]
+	return "broadcast: the frame is " + refusalTexts[r]
+}
+
+var refusalTexts = [refusalKinds]string{
+	errCorrupted: "corrupted",
+	errForeign:   "not of this library",
+	errTruncated: "truncated",
+	errFuture:    "of a newer version",
+	errMisrouted: "misrouted",
 }
 
 func invalid(format string, arguments ...any) error {

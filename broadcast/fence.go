@@ -81,7 +81,8 @@ func (s *Subscription) awaitHandler(ctx context.Context) error {
 			return fmt.Errorf("the handler has not finished with earlier messages: %w", background.Cause(ctx))
 		case <-slow:
 			if !s.warnedOfFence.Swap(true) {
-				s.bus.options.Logger.LogAttrs(ctx, slog.LevelWarn, "broadcast: a fence is waiting for a handler that is slow or has called Fence itself",
+				s.bus.options.Logger.LogAttrs(ctx, slog.LevelWarn,
+					"broadcast: a fence is waiting for a handler that is slow or has called Fence itself",
 					slog.String("topic", s.Topic()))
 			}
 		}
@@ -138,11 +139,14 @@ func (r *receiver) leaveRound(round *fenceRound) {
 // beginRoundLocked starts the next transport fence, if any caller waits for it.
 func (r *receiver) beginRoundLocked() {
 	round := r.nextRound
-	if r.round, r.nextRound = round, nil; round == nil {
+	r.round = round
+	r.nextRound = nil
+	if round == nil {
 		return
 	}
 	go func() {
-		if round.err = r.fenceTransport(round.ctx); round.ctx.Err() != nil {
+		round.err = r.fenceTransport(round.ctx)
+		if round.ctx.Err() != nil {
 			round.err = background.Cause(round.ctx)
 		}
 		r.mu.Lock()

@@ -93,6 +93,13 @@ func (r Reason) String() string {
 }
 
 var reasonNames = [reasons]string{
-	Reconnect: "reconnect", SeqHole: "seq_hole", Trimmed: "trimmed", EpochChanged: "epoch_changed", Overflow: "overflow",
-	NewOrigin: "new_origin", OriginLost: "origin_lost", Unreadable: "unreadable", Resumed: "resumed",
+	Reconnect:    "reconnect",
+	SeqHole:      "seq_hole",
+	Trimmed:      "trimmed",
+	EpochChanged: "epoch_changed",
+	Overflow:     "overflow",
+	NewOrigin:    "new_origin",
+	OriginLost:   "origin_lost",
+	Unreadable:   "unreadable",
+	Resumed:      "resumed",
 }

@@ -48,7 +48,8 @@ func (b *Bus) Request(ctx context.Context, m Message) (Replies, error) {
 		return Replies{}, err
 	}
 	g := &gathering{replied: make(map[string]bool), news: background.NewSignal()}
-	id := b.options.Origin + "/" + strconv.FormatUint(b.epoch, 36) + "/" + strconv.FormatUint(b.requests.last.Add(1), 36)
+	number := b.requests.last.Add(1)
+	id := b.options.Origin + "/" + strconv.FormatUint(b.epoch, 36) + "/" + strconv.FormatUint(number, 36)
 	b.requests.open.Store(id, g)
 	defer b.requests.open.Delete(id)
 

@@ -57,14 +57,24 @@ func (b *Bus) countGap(topic string, reason Reason) {
 func (b *Bus) Stats() Stats {
 	c := &b.counters
 	s := Stats{
-		Published: c.published.Load(), Enqueued: c.enqueued.Load(), Undelivered: c.undelivered.Load(),
-		Outbox:     int(b.outbox.messages.Load()),
-		FramesSent: c.framesSent.Load(), SendErrors: c.sendErrors.Load(), Retries: c.retries.Load(),
-		FramesHeard: c.framesReceived.Load(), Delivered: c.delivered.Load(), HandlerErrors: c.handlerErrors.Load(),
-		Duplicates: c.duplicates.Load(), Overflowed: c.overflowed.Load(),
+		Published:     c.published.Load(),
+		Enqueued:      c.enqueued.Load(),
+		Undelivered:   c.undelivered.Load(),
+		Outbox:        int(b.outbox.messages.Load()),
+		FramesSent:    c.framesSent.Load(),
+		SendErrors:    c.sendErrors.Load(),
+		Retries:       c.retries.Load(),
+		FramesHeard:   c.framesReceived.Load(),
+		Delivered:     c.delivered.Load(),
+		HandlerErrors: c.handlerErrors.Load(),
+		Duplicates:    c.duplicates.Load(),
+		Overflowed:    c.overflowed.Load(),
 		Refused: Refused{
-			Foreign: c.refusals[errForeign].Load(), Truncated: c.refusals[errTruncated].Load(), Future: c.refusals[errFuture].Load(),
-			Corrupted: c.refusals[errCorrupted].Load(), Misrouted: c.refusals[errMisrouted].Load(),
+			Foreign:   c.refusals[errForeign].Load(),
+			Truncated: c.refusals[errTruncated].Load(),
+			Future:    c.refusals[errFuture].Load(),
+			Corrupted: c.refusals[errCorrupted].Load(),
+			Misrouted: c.refusals[errMisrouted].Load(),
 		},
 		Gaps: make(map[Reason]uint64, reasons-1),
 	}

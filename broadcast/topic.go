@@ -50,7 +50,8 @@ func NewTopic[T any](bus *Bus, options TopicOptions[T]) (*Topic[T], error) {
 		return nil, fmt.Errorf("broadcast: NewTopic needs a bus, and got nil")
 	}
 	if options.Name == "" || len(options.Name) > maxName {
-		return nil, fmt.Errorf("broadcast: TopicOptions.Name is %d bytes long: 1 to %d are allowed", len(options.Name), maxName)
+		return nil, fmt.Errorf("broadcast: TopicOptions.Name is %d bytes long: 1 to %d are allowed",
+			len(options.Name), maxName)
 	}
 	if options.Codec == nil {
 		options.Codec = JSON[T]{}
@@ -98,7 +99,8 @@ func (t *Topic[T]) Subscribe(
 	ctx context.Context, handler TopicHandler[T], options ...SubscribeOption,
 ) (*Subscription, error) {
 	if handler.Value == nil {
-		return nil, fmt.Errorf("broadcast: TopicHandler.Value is nil: a subscription needs a function that takes values")
+		return nil, fmt.Errorf("broadcast: TopicHandler.Value is nil: " +
+			"a subscription needs a function that takes values")
 	}
 	return t.bus.Subscribe(ctx, t.options.Name, Handler{
 		Gap: handler.Gap,
@@ -109,7 +111,8 @@ func (t *Topic[T]) Subscribe(
 				if handler.Gap != nil {
 					handler.Gap(ctx, Gap{Reason: Unreadable, Topic: m.Topic, Origin: m.Origin, From: m.Seq, To: m.Seq})
 				}
-				return fmt.Errorf("broadcast: decode %s of %q: %w", m.name(), m.Topic, stdjson.Redact(reflect.TypeFor[T](), err))
+				return fmt.Errorf("broadcast: decode %s of %q: %w",
+					m.name(), m.Topic, stdjson.Redact(reflect.TypeFor[T](), err))
 			}
 			return handler.Value(ctx, value, m)
 		},

@@ -7,13 +7,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// guardedTransport wraps a Transport from another package. It turns a panic or runtime.Goexit in that transport into an
-// error, so that the bus's goroutines survive.
+// A guardedTransport wraps a Transport from another package. It turns a panic or runtime.Goexit in that transport into
+// an error, so that the bus's goroutines survive.
 type guardedTransport struct {
 	Transport
-	direct bool
+	direct bool // the transport is [Direct], so Send needs no guard
 }
 
+// guard wraps a transport in a guardedTransport, unless this package has made it.
 func guard(transport Transport) Transport {
 	switch transport.(type) {
 	case *redisAdapter, *memoryTransport:
