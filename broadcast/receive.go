@@ -197,7 +197,7 @@ func (r *receiver) reportLoss(gap Gap, sent lossTime) {
 // older messages from newer ones only if the transport delivers no older message after it. A transport without Signals
 // may do that even without Replay: gossip repairs recent losses after a partition.
 func (r *receiver) lossTimeOf(from *originState) lossTime {
-	can := r.bus.capabilities
+	can := r.bus.Capabilities()
 	reconnectSeparates := can.Ordered && can.Signals && !can.Replay
 	if reconnectSeparates && from.sentBefore.Before(r.reconnected) {
 		return beforeReconnect

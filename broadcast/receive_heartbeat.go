@@ -39,7 +39,7 @@ func (r *receiver) receiveHeartbeat(from *originState, h heartbeat, now time.Tim
 //  2. Behind that link, a publisher that this node has never seen sends a message and exits.
 //  3. The link recovers. No later frame of that publisher reveals the loss.
 func (r *receiver) detectOutage(from *originState, serial byte, now time.Time) {
-	can := r.bus.capabilities
+	can := r.bus.Capabilities()
 	skipsSerial := from.serial != 0 && serial != from.serial && serial != nextSerial(from.serial)
 	lost := from.timedOut || can.Ordered && skipsSerial
 	// After one outage, every affected publisher shows lost heartbeats within the longest heartbeat interval. Report

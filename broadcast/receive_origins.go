@@ -132,7 +132,7 @@ func (r *receiver) silenceLimit(from *originState) time.Duration {
 // failover: the new server may lack those messages, or the publisher may have sent them to the old server. Only a later
 // frame of the publisher would reveal that loss.
 func (r *receiver) mayHaveLostEnd(from *originState) bool {
-	return !r.bus.capabilities.Signals || from.lastFrame.Before(r.upSince)
+	return !r.bus.Capabilities().Signals || from.lastFrame.Before(r.upSince)
 }
 
 // maxDormant limits how many inactive publishers a topic remembers. A forgotten publisher that returns counts as new,

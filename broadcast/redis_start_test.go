@@ -2,7 +2,10 @@ package broadcast_test
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
+	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -55,6 +58,77 @@ func TestStartWithoutRedis(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A node that starts without Redis must learn whether Pub/Sub can lose messages silently. A single server cannot, so a
+// publisher's crash is no gap there. A server that may be a cluster node can.
+func TestLatePubSubSuspectsOnlyACluster(t *testing.T) {
+	t.Parallel()
+	single := func(t *testing.T) rueidis.ClientOption { return redistest.Start(t, redistest.Config{}).ClientOption() }
+	for name, c := range map[string]struct {
+		start   func(*testing.T) rueidis.ClientOption
+		signals bool
+	}{
+		"a single server": {single, true},
+		"Sentinel": {func(t *testing.T) rueidis.ClientOption {
+			_, option := startSentinel(t, redistest.Start(t, redistest.Config{}))
+			return option
+		}, true},
+		"a cluster": {func(t *testing.T) rueidis.ClientOption { return startCluster(t, 1)[0].ClientOption() }, false},
+		"a cluster with ForceSingleClient": {func(t *testing.T) rueidis.ClientOption {
+			option := startCluster(t, 1)[0].ClientOption()
+			option.ForceSingleClient = true
+			return option
+		}, false},
+		"a cluster that hides its slots": {func(t *testing.T) rueidis.ClientOption {
+			server := startCluster(t, 1)[0]
+			addUser(t, server, []string{"+@all", "-cluster", "allchannels"})
+			option := server.ClientOption()
+			option.Username, option.Password = "bus", "secret"
+			return option
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			option := c.start(t)
+			option.ConnWriteTimeout = patience // a reconnect would make the crash a gap
+			subscriber, r := startLate(t, option), broadcasttest.NewRecorder(nil)
+			subscribe(t, subscriber, r.Handler())
+			if got := subscriber.Capabilities().Signals; got != c.signals {
+				t.Errorf("Signals is %v, want %v", got, c.signals)
+			}
+
+			transport, err := broadcast.NewRedisPubSub(broadcast.RedisOptions{Client: option})
+			testutil.Check(t, err)
+			publisher := newBus(t, broadcast.Options{Transport: transport, Heartbeat: 10 * time.Millisecond})
+			subscribe(t, publisher, broadcasttest.NewRecorder(nil).Handler())
+			publish(t, publisher, "one")
+			r.AwaitPayload(t, patience, "one")
+			testutil.Eventually(t, "the publisher is present", func() bool { return len(subscriber.Presence("topic")) == 2 })
+			testutil.Check(t, transport.Close(t.Context())) // a crash: the bus sends no last heartbeat
+			testutil.Eventually(t, "the publisher is gone", func() bool { return len(subscriber.Presence("topic")) == 1 })
+			gaps := subscriber.Stats().Gaps[broadcast.OriginLost]
+			if got, want := gaps > 0, !c.signals; got != want {
+				t.Errorf("the crash has caused %d OriginLost gaps; want any: %v", gaps, want)
+			}
+		})
+	}
+}
+
+// startLate returns a Pub/Sub bus whose dials have failed until it was made.
+func startLate(t *testing.T, option rueidis.ClientOption) *broadcast.Bus {
+	t.Helper()
+	var reachable atomic.Bool
+	defer reachable.Store(true)
+	option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, _ *tls.Config) (net.Conn, error) {
+		if !reachable.Load() {
+			return nil, errors.New("the server is down")
+		}
+		return dialer.DialContext(ctx, "tcp", address)
+	}
+	transport, err := broadcast.NewRedisPubSub(broadcast.RedisOptions{Client: option, StartWithoutRedis: true})
+	testutil.Check(t, err)
+	return newBus(t, broadcast.Options{Transport: transport, Heartbeat: 10 * time.Millisecond})
 }
 
 // subscribeLater subscribes in the background and returns the outcome.

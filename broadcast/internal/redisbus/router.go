@@ -40,6 +40,10 @@ type router struct {
 	rediscover background.Signal // triggers a discovery, because the topology may have changed
 	builder    rueidis.Builder
 
+	// notCluster means that Redis has shown not to be a cluster. The kind Name does not prove that, because the options
+	// or the ACL can make a cluster node look like a single server.
+	notCluster bool
+
 	ctx     context.Context // canceled by close
 	stop    context.CancelFunc
 	running plumbing.Group
@@ -91,13 +95,16 @@ func (r *router) discover(ctx context.Context) (err error) {
 	switch standalone := r.option.Standalone; {
 	case r.option.Sentinel.MasterSet != "":
 		r.kind, r.source = topology.Sentinel, topology.NewSentinel(r.discovery(r.option.Dialer.Timeout))
+		r.notCluster = true
 		r.view, err = r.source.Discover(ctx, nil)
 		return err
 	case !r.option.ForceSingleClient && !standalone.EnableRedirect && len(standalone.ReplicaAddress) == 0:
 		r.kind, r.source = topology.Cluster, topology.NewCluster(r.discovery(queryTimeout))
-		if r.view, err = r.source.Discover(ctx, nil); len(addresses) > 1 || !errors.Is(err, tracking.ErrNoTracking) {
+		r.view, err = r.source.Discover(ctx, nil)
+		if len(addresses) > 1 || !errors.Is(err, tracking.ErrNoTracking) {
 			return err
 		}
+		r.notCluster = reply.IsRefusal(err) && !errors.Is(err, conn.ErrSlotsHidden)
 	}
 	r.kind, r.source = topology.Name, nil
 	r.view.Slots = []tracking.SlotRange{{Last: tracking.Slots - 1, Primary: tracking.Node{Address: addresses[0]}}}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
@@ -43,6 +44,7 @@ func start(options Options, can Capabilities, build func(*baseTransport) (Transp
 			return nil, err
 		}
 		base.capabilities = can
+		t.notCluster.Store(base.router.notCluster)
 		return build(base)
 	}
 	t.running.Go(func() { t.run(!options.StartWithoutRedis, connect) })
@@ -85,7 +87,8 @@ func (o Options) check(can Capabilities) error {
 // connectingTransport is a placeholder for a Redis transport that has not connected yet. Until then, messages wait in
 // the send queue and Subscribe blocks. Afterwards it forwards all calls to the real transport.
 type connectingTransport struct {
-	capabilities Capabilities
+	capabilities Capabilities // as known before the first connection
+	notCluster   atomic.Bool  // the router's field of that name, once there is a router
 	ctx          context.Context
 	stop         context.CancelFunc
 	running      sync.WaitGroup
@@ -140,8 +143,13 @@ func (t *connectingTransport) notConnectedError() error {
 	return t.connectErr
 }
 
-// Capabilities implements [Transport].
-func (t *connectingTransport) Capabilities() Capabilities { return t.capabilities }
+// Capabilities implements [Transport]. Only a cluster loses Pub/Sub messages silently, so Signals becomes true once
+// Redis has shown not to be one.
+func (t *connectingTransport) Capabilities() Capabilities {
+	can := t.capabilities
+	can.Signals = can.Signals || t.notCluster.Load()
+	return can
+}
 
 // Send implements [Transport].
 func (t *connectingTransport) Send(ctx context.Context, frame Frame) error {
