@@ -1,6 +1,7 @@
 package localcache_test
 
 import (
+	"runtime"
 	"strconv"
 	"testing"
 
@@ -9,6 +10,9 @@ import (
 
 // Twins are never read, and stay as long as their originals do.
 func TestTwinsShareTheFateOfTheirOriginals(t *testing.T) {
+	// ristretto drops accesses while its goroutine waits for a processor: see openReader.
+	procs := runtime.GOMAXPROCS(1)
+	defer runtime.GOMAXPROCS(procs)
 	cache, err := localcache.New(localcache.Options{MaxBytes: 2 << 20})
 	if err != nil {
 		t.Fatal(err)
