@@ -2,10 +2,12 @@ package write
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/deferral"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // If Store writes in a transaction, the lock of its Update must last until that transaction has ended. Otherwise the
@@ -105,6 +107,23 @@ func (w *Writer) hold(lock updateLock, kept *keptLock, keeper deferral.Keeper) {
 	case <-limit.Done():
 		lock.Dirty = lock.Dirty || !keeper.IsOpen() || w.Node.Closed()
 	}
+	lapsed := !time.Now().Before(lock.keepUntil) && keeper.IsOpen() && !w.Node.Closed()
 	close(kept.handOver)
 	lock.Release(context.Background())
+	if lapsed {
+		w.warnOfLapse()
+	}
+}
+
+// warnOfLapse reports a lock that has reached maxKept in an open scope. One cause is a retry loop inside the scope: the
+// retry waits for a database connection, while the Updates that hold all connections wait for the lock. The cache sees
+// neither the rollback nor the pool, so only the program can avoid that.
+func (w *Writer) warnOfLapse() {
+	w.warnLapse.Do(func() {
+		w.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
+			"nearcache: DeferInvalidations has outlasted the lock of its Update, so another Update may count a value "+
+				"that is rolled back: put a retry loop around DeferInvalidations, not inside it, "+
+				"and end the call within 1 s of the Update",
+			slog.String("cache", w.Keys.Cache))
+	})
 }

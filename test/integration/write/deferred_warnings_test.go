@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
@@ -166,4 +167,18 @@ func TestUpdateInATransactionIsLoggedOnce(t *testing.T) {
 		db.commit(t, update)
 		wantLogged(1)
 	})
+}
+
+func TestScopeThatOutlastsItsLockIsLoggedOnce(t *testing.T) {
+	for lasts, warnings := range map[time.Duration]int{keptFor - noWait: 0, keptFor + noWait: 1} {
+		RunVirtual(t, lasts.String(), func(t *testing.T) {
+			client, wantLogged := openCounting(t, "DeferInvalidations has outlasted the lock")
+			a := newAccount(t)
+			n := accountNode{Cache: NewCache(t, client, nearcache.Config[int64]{Load: a.load, Store: a.store})}
+			for range 2 {
+				a.transact(t.Context(), n.add(1), work(lasts))
+			}
+			wantLogged(warnings)
+		})
+	}
 }
