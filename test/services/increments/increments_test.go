@@ -99,27 +99,58 @@ func (n *node) attempt(ctx context.Context, add increment, ending error) error {
 	return tx.Commit()
 }
 
-// request has its retry loop inside the scope.
-func (n *node) request(ctx context.Context, add increment, ending error) error {
+type step = func(context.Context) error
+
+func inScope(run step) step {
+	return func(ctx context.Context) error {
+		_, err := nearcache.DeferInvalidations(ctx, run)
+		return err
+	}
+}
+
+func withRetries(attempt step) step {
 	const serializationFailure = "40001"
-	_, err := nearcache.DeferInvalidations(ctx, func(ctx context.Context) error {
+	return func(ctx context.Context) error {
 		for {
-			err := n.attempt(ctx, add, ending)
-			if errors.Is(err, errRetry) {
-				ending = nil
-			} else if failure, ok := errors.AsType[*pgconn.PgError](err); !ok || failure.Code != serializationFailure {
+			err := attempt(ctx)
+			failure, fromServer := errors.AsType[*pgconn.PgError](err)
+			retries := errors.Is(err, errRetry) || fromServer && failure.Code == serializationFailure
+			if !retries {
 				return err
 			}
 		}
-	})
-	return err
+	}
+}
+
+// A shape combines the scope and the retry loop of a request.
+type shape struct {
+	name        string
+	wrap        func(attempt step) step
+	connections int // of both nodes together
+}
+
+// The manual advises the first shape, which also works if the requests outnumber the connections.
+var shapes = []shape{
+	{"retries around the scope", func(attempt step) step { return withRetries(inScope(attempt)) }, workers / 2},
+	{"retries inside the scope", func(attempt step) step { return inScope(withRetries(attempt)) }, workers},
+}
+
+// request ends its first attempt with ending. After errRetry, it commits.
+func (n *node) request(ctx context.Context, s shape, add increment, ending error) error {
+	return s.wrap(func(ctx context.Context) error {
+		err := n.attempt(ctx, add, ending)
+		if errors.Is(err, errRetry) {
+			ending = nil
+		}
+		return err
+	})(ctx)
 }
 
 // work commits one worker's share of the increments. Half of them need a retry, and further requests roll back.
-func (n *node) work(t *testing.T, add increment) {
+func (n *node) work(t *testing.T, s shape, add increment) {
 	for range increments / workers / 2 {
 		for _, ending := range []error{nil, errRetry, errRollback} {
-			if err := n.request(t.Context(), add, ending); err != nil && !errors.Is(err, errRollback) {
+			if err := n.request(t.Context(), s, add, ending); err != nil && !errors.Is(err, errRollback) {
 				t.Error(err)
 				return
 			}
@@ -132,30 +163,38 @@ func TestEveryIncrementCounts(t *testing.T) {
 	db, err := sql.Open("pgx", postgrestest.Start(t).URL())
 	harness.Check(t, err)
 	defer db.Close()
-	db.SetMaxIdleConns(workers)
 
-	for name, add := range map[string]increment{"Update": (*node).withUpdate, "FOR UPDATE": (*node).withRowLock} {
-		for _, isolation := range []sql.IsolationLevel{sql.LevelReadCommitted, sql.LevelSerializable} {
-			t.Run(name+"/"+isolation.String(), func(t *testing.T) {
-				_, err := db.Exec("DROP TABLE IF EXISTS counter; CREATE TABLE counter AS SELECT 0 AS value")
-				harness.Check(t, err)
-				options := harness.OptionsFor(redistest.Start(t, redistest.Config{}))
-				nodes := []*node{openNode(t, db, options, isolation), openNode(t, db, options, isolation)}
-				harness.Want(t, nodes[0].cache, key, 0)
-
-				var running sync.WaitGroup
-				for i := range workers {
-					running.Go(func() { nodes[i%len(nodes)].work(t, add) })
-				}
-				running.Wait()
-
-				if sum, err := nodes[0].load(t.Context(), key); sum != increments {
-					t.Fatalf("the row holds %d, %v; want %d", sum, err, increments)
-				}
-				for _, n := range nodes {
-					harness.Want(t, n.cache, key, increments, nearcache.Fresh())
-				}
+	for _, isolation := range []sql.IsolationLevel{sql.LevelReadCommitted, sql.LevelSerializable} {
+		for _, s := range shapes {
+			t.Run("Update/"+isolation.String()+"/"+s.name, func(t *testing.T) {
+				countIncrements(t, db, isolation, s, (*node).withUpdate)
 			})
 		}
+		t.Run("FOR UPDATE/"+isolation.String(), func(t *testing.T) {
+			countIncrements(t, db, isolation, shapes[1], (*node).withRowLock)
+		})
+	}
+}
+
+func countIncrements(t *testing.T, db *sql.DB, isolation sql.IsolationLevel, s shape, add increment) {
+	db.SetMaxOpenConns(s.connections)
+	db.SetMaxIdleConns(s.connections)
+	_, err := db.Exec("DROP TABLE IF EXISTS counter; CREATE TABLE counter AS SELECT 0 AS value")
+	harness.Check(t, err)
+	options := harness.OptionsFor(redistest.Start(t, redistest.Config{}))
+	nodes := []*node{openNode(t, db, options, isolation), openNode(t, db, options, isolation)}
+	harness.Want(t, nodes[0].cache, key, 0)
+
+	var running sync.WaitGroup
+	for i := range workers {
+		running.Go(func() { nodes[i%len(nodes)].work(t, s, add) })
+	}
+	running.Wait()
+
+	if sum, err := nodes[0].load(t.Context(), key); sum != increments {
+		t.Fatalf("the row holds %d, %v; want %d", sum, err, increments)
+	}
+	for _, n := range nodes {
+		harness.Want(t, n.cache, key, increments, nearcache.Fresh())
 	}
 }
