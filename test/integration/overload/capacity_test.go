@@ -172,3 +172,44 @@ func TestReaderWithoutADeadlineKeepsItsPlace(t *testing.T) {
 		})
 	}
 }
+
+// The database is almost idle, but ten slots allow only 50 round trips for leases a second.
+func TestSlowRedisDoesNotUseUpTheSlots(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newLimitedNode(t, 5*time.Millisecond)
+		cache := n.items(t)
+		n.server.SetLatency(100 * time.Millisecond)
+		if failed := (demand{perSecond: 70}).run(t, cache); failed > 1 {
+			t.Errorf("%d %% of the reads failed, want at most 1 %%", failed)
+		}
+		if n.peak > slots {
+			t.Errorf("%d loads ran at once under a limit of %d", n.peak, slots)
+		}
+		size := n.server.Do(t, "DBSIZE")
+		stored, err := size.AsInt64()
+		Check(t, err)
+		if reads := int64(70 * 15); stored < reads/3 {
+			t.Errorf("only %d of %d items have reached Redis", stored, reads)
+		}
+	})
+}
+
+// In a burst, all slots ask for their leases at once, and many readers are late. A healthy Redis still gets each item.
+func TestLateReadersKeepTheirLeasesOnAHealthyRedis(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newLimitedNode(t, 100*time.Millisecond)
+		cache := n.items(t)
+		keys := Numbered("", 9*slots)
+		var reading sync.WaitGroup
+		for _, key := range keys {
+			reading.Go(func() { _, _ = cache.Get(within(t, time.Second), key) })
+		}
+		reading.Wait()
+		for _, key := range keys {
+			Check(t, errorOf(cache.Get(t.Context(), key)))
+		}
+		if queries := n.db.queries.Load(); queries != int64(len(keys)) {
+			t.Errorf("%d items took %d queries", len(keys), queries)
+		}
+	})
+}
