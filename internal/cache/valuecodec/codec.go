@@ -245,6 +245,17 @@ func (c *Codec) Equal(a, b erased.Value) bool {
 	return errA == nil && errB == nil && reflect.DeepEqual(a.Pointer(), b.Pointer())
 }
 
+// DecodeAlike reports whether two stored forms of an item hold equal values for the cache's version. It decodes its own
+// copies, so it never touches a value that a reader has.
+func (c *Codec) DecodeAlike(a, b string) bool {
+	first, err := c.Decode([]byte(a))
+	if err != nil {
+		return false
+	}
+	second, err := c.Decode([]byte(b))
+	return err == nil && reflect.DeepEqual(first.Pointer(), second.Pointer())
+}
+
 // LogTooLarge logs that a read has not stored its value because of the named limit. The reader gets no error.
 func (c *Codec) LogTooLarge(limit string) {
 	if c.sizeLog.Allow(time.Minute) {

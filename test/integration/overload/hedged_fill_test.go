@@ -32,9 +32,34 @@ func readHedging(t *testing.T, cache *nearcache.Cache[string], batch bool) strin
 	return value
 }
 
+// A storedForm says how Redis holds the values of a cache.
+type storedForm struct {
+	version      string
+	otherVersion string // a release with this version has also stored the item
+	salted       bool   // each encoding has other bytes, as with an encrypting codec
+}
+
+var storedForms = map[string]storedForm{
+	"plain":        {},
+	"a version":    {version: "2"},
+	"two versions": {version: "2", otherVersion: "1"},
+	"salted":       {salted: true},
+}
+
+func saltedCodec() nearcache.Codec[string] {
+	var salt atomic.Int64
+	return nearcache.Codec[string]{
+		Encode: func(value string) ([]byte, error) { return fmt.Appendf(nil, "%08d%s", salt.Add(1), value), nil },
+		Decode: func(data []byte) (string, error) { return string(data[8:]), nil },
+	}
+}
+
 // newColdCache returns a cache whose Redis holds the item "k", and is a slowRoundTrip away. Its L1 is empty.
-func newColdCache(t *testing.T, version string, row func() string) *nearcache.Cache[string] {
-	config := nearcache.Config[string]{Codec: nearcache.String(), Version: version, NegativeTTL: time.Minute}
+func newColdCache(t *testing.T, form storedForm, row func() string) *nearcache.Cache[string] {
+	config := nearcache.Config[string]{Codec: nearcache.String(), Version: form.version, NegativeTTL: time.Minute}
+	if form.salted {
+		config.Codec = saltedCodec()
+	}
 	config.Load = func(context.Context, string) (string, error) {
 		if value := row(); value != "" {
 			return value, nil
@@ -45,6 +70,11 @@ func newColdCache(t *testing.T, version string, row func() string) *nearcache.Ca
 	options := OptionsFor(server)
 	options.RemoteTimeout, options.MaxStaleness = time.Second, 5*time.Second
 	OneConnection(&options)
+	if form.otherVersion != "" {
+		other := config
+		other.Version = form.otherVersion
+		readHedging(t, NewCache(t, Open(t, options), other), false)
+	}
 	cache := NewCache(t, Open(t, options), config)
 	readHedging(t, cache, false)
 	time.Sleep(time.Millisecond)
@@ -54,12 +84,19 @@ func newColdCache(t *testing.T, version string, row func() string) *nearcache.Ca
 
 // On an overloaded node, every fetch takes so long that its readers hedge. L1 must fill anyway, or the overload stays.
 func TestHedgedKeyGetsIntoL1(t *testing.T) {
-	items := map[string]struct{ value, version string }{"a value": {"v", ""}, "a version": {"v", "2"}, "no item": {}}
+	type storedItem struct {
+		value string
+		form  storedForm
+	}
+	items := map[string]storedItem{"no item": {}}
+	for name, form := range storedForms {
+		items[name] = storedItem{"v", form}
+	}
 	for name, item := range items {
 		for _, batch := range []bool{false, true} {
 			RunVirtual(t, fmt.Sprintf("%s/batch=%v", name, batch), func(t *testing.T) {
 				var loads atomic.Int64
-				cache := newColdCache(t, item.version, func() string {
+				cache := newColdCache(t, item.form, func() string {
 					loads.Add(1)
 					return item.value
 				})
@@ -92,7 +129,7 @@ func TestReadAfterAHedgedLoadDoesNotGoBack(t *testing.T) {
 			for _, batch := range []bool{false, true} {
 				RunVirtual(t, fmt.Sprintf("%q/%v later/batch=%v", history, pause, batch), func(t *testing.T) {
 					var commits atomic.Int64
-					cache := newColdCache(t, "", func() string { return history[commits.Load()] })
+					cache := newColdCache(t, storedForm{}, func() string { return history[commits.Load()] })
 					commits.Add(1)
 					first := readHedging(t, cache, batch)
 					time.Sleep(pause) // the next read hedges too, unless the old value answers it first
@@ -102,5 +139,21 @@ func TestReadAfterAHedgedLoadDoesNotGoBack(t *testing.T) {
 				})
 			}
 		}
+	}
+}
+
+// The comparison by value must not take a changed value for another form of the old one.
+func TestChangedValueConflictsInEveryStoredForm(t *testing.T) {
+	for name, form := range storedForms {
+		RunVirtual(t, name, func(t *testing.T) {
+			var commits atomic.Int64
+			cache := newColdCache(t, form, func() string { return []string{"old", "new"}[commits.Load()] })
+			commits.Add(1)
+			first := readHedging(t, cache, false)
+			time.Sleep(3 * slowRoundTrip)
+			if second := readHedging(t, cache, false); first != "new" || second != "new" {
+				t.Errorf("the reads returned %q and %q, want the new value twice", first, second)
+			}
+		})
 	}
 }
