@@ -48,6 +48,9 @@ func TestReloaderNamesTheErrorOfRedis(t *testing.T) {
 			node := reloadtest.Start(t, must1[broadcast.Transport](t)(newTransport(broadcast.RedisOptions{Client: option})))
 
 			setUser(">"+password, "resetchannels")
+			if !server.Version().AtLeast(7, 0) { // Redis 6.2 keeps the subscriptions of a user who had allchannels
+				server.Do(t, "CLIENT", "KILL", "USER", "bus")
+			}
 			node.AwaitCause("NOPERM", password)
 
 			setUser(">changed", "allkeys", "allchannels")
