@@ -104,7 +104,7 @@ func TestNewEpoch(t *testing.T) {
 		r.Frame(numbered(1, 1))
 		r.Frame(another(4))
 		expectQueued(t, s, "1", "epoch_changed 0-0", "4")
-		r.Frame(numbered(1, 1)) // a late repetition of the old incarnation
+		r.Frame(numbered(1, 1)) // a late repetition from the old epoch
 		r.Frame(another(5))
 		expectQueued(t, s, "5")
 	})

@@ -47,7 +47,7 @@ func (b *Bus) Request(ctx context.Context, m Message) (Replies, error) {
 	if err := box.listen(ctx, b, topic); err != nil {
 		return Replies{}, err
 	}
-	g := &gathering{replied: make(map[string]bool), news: background.NewSignal()}
+	g := &gathering{replied: make(map[string]bool), arrived: background.NewSignal()}
 	number := b.requests.last.Add(1)
 	id := b.options.Origin + "/" + strconv.FormatUint(b.epoch, 36) + "/" + strconv.FormatUint(number, 36)
 	b.requests.open.Store(id, g)
@@ -66,7 +66,7 @@ func (b *Bus) Request(ctx context.Context, m Message) (Replies, error) {
 			return replies, nil
 		}
 		select {
-		case <-g.news:
+		case <-g.arrived:
 		case <-ctx.Done():
 			return g.result(expected), nil
 		}
@@ -166,7 +166,7 @@ func (i *inbox) expire(linger time.Duration) {
 
 // A gathering collects the replies to one request.
 type gathering struct {
-	news background.Signal
+	arrived background.Signal
 
 	mu      sync.Mutex
 	replied map[string]bool
@@ -181,7 +181,7 @@ func (g *gathering) add(m Message) {
 	}
 	g.replied[m.Origin] = true
 	g.replies = append(g.replies, m)
-	g.news.Give()
+	g.arrived.Give()
 }
 
 func (g *gathering) result(expected []string) Replies {
