@@ -7,7 +7,10 @@ import "sync"
 type Pool struct{ spare sync.Pool }
 
 // Records and Frames are separate pools, because a frame is often far larger than its records.
-var Records, Frames Pool
+var (
+	Records Pool
+	Frames  Pool
+)
 
 const (
 	// maxPooledBuffer is the largest buffer that returns to a pool, so that a few huge frames do not pin memory. It is
