@@ -44,7 +44,7 @@ type flushMark struct {
 func (s *sender) flush() *flushMark {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	mark := &flushMark{queuedMessage: queuedMessage{done: make(chan error, 1)}, sender: s}
+	mark := &flushMark{queuedMessage: queuedMessage{isFlushMark: true, done: make(chan error, 1)}, sender: s}
 	switch {
 	case s.busy: // the sending goroutine answers mark after the messages before it
 		s.queue.pushBack(&mark.queuedMessage)

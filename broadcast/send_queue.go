@@ -12,23 +12,21 @@ import (
 // A queuedMessage is one entry of the send queue: a message, or the mark of a Flush call.
 type queuedMessage struct {
 	sendQueueLinks
-	record    []byte     // the encoded message; nil for a flushMark
-	size      int        // the bytes reserved in the outboxLimit
-	deadline  time.Time  // when Options.OutboxTimeout ends
-	done      chan error // receives the result; nil for a message from Enqueue
-	abandoned bool       // its Publish call has stopped waiting, so drop it unless a send was tried
-	alone     bool       // send it in its own frame, because its batch was too large
-	finished  bool       // the result has been reported
-	tried     bool       // a failed send may have reached subscribers, so no other message may reuse seq
-	seq       uint64     // its sequence number, assigned when it is put in a frame
+	record      []byte     // the encoded message; nil if only its frame is needed (retryInBackground)
+	size        int        // the bytes reserved in the outboxLimit
+	deadline    time.Time  // when Options.OutboxTimeout ends
+	done        chan error // receives the result; nil for a message from Enqueue
+	abandoned   bool       // its Publish call has stopped waiting, so drop it unless a send was tried
+	alone       bool       // send it in its own frame, because its batch was too large
+	finished    bool       // the result has been reported
+	tried       bool       // a failed send may have reached subscribers, so no other message may reuse seq
+	isFlushMark bool       // the entry is part of a flushMark, and is no message
+	seq         uint64     // its sequence number, assigned when it is put in a frame
 
 	span        telemetry.Publish // set only for a message from Enqueue
 	payloadSize int               // for the span
 	receipt     receipt.Func      // may be nil
 }
-
-// isFlushMark reports whether an entry of the queue stands for a Flush call.
-func (m *queuedMessage) isFlushMark() bool { return m.record == nil }
 
 // fromEnqueue reports whether no Publish call gets the message's result.
 func (m *queuedMessage) fromEnqueue() bool { return m.done == nil }
@@ -64,7 +62,7 @@ func (s *sender) takeBatch(batch []*queuedMessage) (_ []*queuedMessage, first ui
 	size := 0
 	for s.queue.first != nil {
 		queued := s.queue.first
-		if queued.isFlushMark() {
+		if queued.isFlushMark {
 			if len(batch) > 0 {
 				break // Flush also waits for this batch
 			}

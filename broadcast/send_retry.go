@@ -121,7 +121,7 @@ func (s *sender) expire(batch []*queuedMessage, cause error) (anyLeft bool) {
 	}
 	for s.queue.first != nil {
 		queued := s.queue.first
-		if queued.isFlushMark() || now.Before(queued.deadline) {
+		if queued.isFlushMark || now.Before(queued.deadline) {
 			break
 		}
 		s.queue.remove(queued)
