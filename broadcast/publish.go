@@ -184,7 +184,7 @@ func (s *sender) sendInline(ctx context.Context, seq uint64, record []byte) erro
 		s.reuseSequence(seq, 1)
 	}
 	s.frameFinished()
-	s.release()
+	s.clearBusy()
 	buffers.Frames.Put(buffer, frame)
 	if err != nil {
 		return s.inlineError(ctx, err)

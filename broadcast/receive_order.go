@@ -35,7 +35,7 @@ func (r *receiver) skipMissing(from *originState, n uint64) {
 func (r *receiver) dispatchHeld(from *originState) {
 	from.isNew = false
 	for {
-		m, ok := from.release()
+		m, ok := from.takeNextHeld()
 		if !ok {
 			return
 		}
@@ -76,7 +76,7 @@ func (r *receiver) skipOverdue() {
 // wait for them ends.
 func (r *receiver) skipOverdueOf(from *originState, now time.Time) (deadline time.Time, missing bool) {
 	for {
-		resume, at, ok := from.overdue(r.bus.options.ReorderWindow)
+		resume, at, ok := from.firstMissing(r.bus.options.ReorderWindow)
 		if !ok || at.After(now) {
 			return at, ok
 		}
@@ -145,8 +145,8 @@ func (s *sequence) hold(m Message, now time.Time) bool {
 	return true
 }
 
-// release removes and returns the next expected message, if that message arrived early and was held back.
-func (s *sequence) release() (Message, bool) {
+// takeNextHeld removes and returns the next expected message, if that message arrived early and was held back.
+func (s *sequence) takeNextHeld() (Message, bool) {
 	if len(s.held) == 0 {
 		return Message{}, false
 	}
@@ -180,9 +180,9 @@ func (s *sequence) expect(last uint64, now time.Time) bool {
 	return true
 }
 
-// overdue describes the first range of missing messages. resume is the number after the range, and at is when to report
-// the range as lost. ok is false if no message is missing.
-func (s *sequence) overdue(window time.Duration) (resume uint64, at time.Time, ok bool) {
+// firstMissing describes the first range of missing messages. resume is the number after the range. at is when to
+// report the range as lost, and may be in the future. ok is false if no message is missing.
+func (s *sequence) firstMissing(window time.Duration) (resume uint64, at time.Time, ok bool) {
 	if number, arrived, holds := s.lowestHeld(); holds {
 		return number, arrived.Add(window), true
 	}

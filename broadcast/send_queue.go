@@ -82,7 +82,7 @@ func (s *sender) takeBatch(batch []*queuedMessage) (_ []*queuedMessage, first ui
 		s.queue.remove(queued)
 	}
 	if len(batch) == 0 {
-		s.releaseLocked()
+		s.clearBusyLocked()
 		return nil, 0
 	}
 	first = s.sequence + 1

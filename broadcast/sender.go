@@ -80,15 +80,15 @@ func (s *sender) startLocked() {
 	}
 }
 
-// release gives up s.busy. If messages were queued meanwhile, or a heartbeat has become due, it starts a goroutine to
+// clearBusy gives up s.busy. If messages were queued meanwhile, or a heartbeat has become due, it starts a goroutine to
 // send them.
-func (s *sender) release() {
+func (s *sender) clearBusy() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.releaseLocked()
+	s.clearBusyLocked()
 }
 
-func (s *sender) releaseLocked() {
+func (s *sender) clearBusyLocked() {
 	s.busy = false
 	s.startLocked()
 	s.signalDrainedLocked()
