@@ -88,7 +88,7 @@ func (l *streamListener) takeVerified(from streamCursor, read countedRead) {
 
 // takeCounted delivers a countedRead that began at the listener's current position. The caller holds mu.
 func (l *streamListener) takeCounted(read countedRead) {
-	l.catchUp(read.info, read.data, read.control, read.full)
+	l.reconcile(read.info, read.data, read.control, read.full)
 	if !read.full {
 		// Move to the stream's last ID even if that entry was deleted. Otherwise the next read would report the same
 		// loss again.
@@ -96,10 +96,10 @@ func (l *streamListener) takeCounted(read countedRead) {
 	}
 }
 
-// catchUp compares the stream's counters with the listener's position, reports any loss as Trimmed, and delivers the
-// entries. full means that more entries may follow. Otherwise the listener has caught up, and catchUp closes an open
+// reconcile compares the stream's counters with the listener's position, reports any loss as Trimmed, and delivers the
+// entries. full means that more entries may follow. Otherwise the listener has caught up, and reconcile closes an open
 // gap. The caller holds mu.
-func (l *streamListener) catchUp(info streamInfo, data, control []rueidis.XRangeSlice, full bool) {
+func (l *streamListener) reconcile(info streamInfo, data, control []rueidis.XRangeSlice, full bool) {
 	removed := info.added - min(info.added, info.length)
 	switch {
 	case info.missing && (l.down || l.position != firstID),

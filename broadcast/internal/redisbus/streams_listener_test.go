@@ -78,7 +78,7 @@ func TestStreamCatchUp(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var got log
 			l := &streamListener{receiver: &got, retention: new(retention), position: "10-0", controlAfter: firstID, index: 10, verify: true, down: true}
-			l.catchUp(c.info, entries(c.data...), entries(c.control...), len(c.data) == streamBatch)
+			l.reconcile(c.info, entries(c.data...), entries(c.control...), len(c.data) == streamBatch)
 			if c.want != nil && !slices.Equal(got.calls, c.want) {
 				t.Errorf("got %v, want %v", got.calls, c.want)
 			}
