@@ -76,74 +76,6 @@ func (l *streamListener) takeTail(from streamCursor, data, control []rueidis.XRa
 	}
 }
 
-// takeVerified delivers a countedRead. It discards the result if a concurrent fence has changed the
-// listener's position since from.
-func (l *streamListener) takeVerified(from streamCursor, read countedRead) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.cursorLocked() == from {
-		l.takeCounted(read)
-	}
-}
-
-// takeCounted delivers a countedRead that began at the listener's current position. The caller holds mu.
-func (l *streamListener) takeCounted(read countedRead) {
-	l.reconcile(read.info, read.data, read.control, read.full)
-	if !read.full {
-		// Move to the stream's last ID even if that entry was deleted. Otherwise the next read would report the same
-		// loss again.
-		l.position = read.info.lastID
-	}
-}
-
-// reconcile compares the stream's counters with the listener's position, reports any loss as Trimmed, and delivers the
-// entries. full means that more entries may follow. Otherwise the listener has caught up, and reconcile closes an open
-// gap. The caller holds mu.
-func (l *streamListener) reconcile(info streamInfo, data, control []rueidis.XRangeSlice, full bool) {
-	removed := info.added - min(info.added, info.length)
-	switch {
-	case info.missing && (l.down || l.position != firstID),
-		info.counted && info.added < l.index,
-		info.counted && info.another(l.position, l.index),
-		compareIDs(info.lastID, l.position) < 0:
-		// The stream was deleted and perhaps recreated, or a failover or restart lost its last entries. The number of
-		// lost entries is unknown, so report a gap and continue with the current stream.
-		l.trimmed()
-		if compareIDs(info.lastID, l.position) < 0 {
-			l.position = info.lastID
-			// The IDs of both streams come from the server's clock, so rewind the control stream too.
-			if compareIDs(l.position, l.controlAfter) < 0 {
-				l.controlAfter = l.position
-			}
-		}
-		l.index = info.added - min(info.added, uint64(len(data)))
-		if full {
-			l.index = removed
-		}
-	case info.counted && removed > l.index, !info.counted && info.beginsAfter(l.position):
-		l.trimmed()
-		l.index = removed
-	}
-	if full {
-		control = nil // skip heartbeats: they announce messages that are still unread, which would look like a loss
-	}
-	l.deliver(data, control)
-	if full {
-		return
-	}
-	l.verify = false
-	// The counts differ if entries were deleted in the middle, or if the stream lost its last entries and then grew
-	// again.
-	if info.counted && l.index != info.added {
-		l.index = info.added
-		l.trimmed()
-	}
-	if l.down {
-		l.down = false
-		l.gap(Resumed)
-	}
-}
-
 // isSilent takes the number of entries that a read returned, and reports whether no entry has arrived for too long. At
 // least this node's own heartbeats should arrive, so a long silence suggests this case:
 //
@@ -157,11 +89,6 @@ func (l *streamListener) isSilent(entries int) bool {
 		l.lastEntry = now
 	}
 	return silent
-}
-
-func (l *streamListener) trimmed() {
-	l.down = false
-	l.gap(Trimmed)
 }
 
 // deliver passes entries to the receiver and advances the listener's position. The caller holds mu.
