@@ -108,7 +108,8 @@ func (s *Subscription) handleGap(gap Gap) {
 // failed counts and logs the error or the panic of a handler.
 func (s *Subscription) failed(ctx context.Context, message string, err error, attributes ...slog.Attr) {
 	s.bus.counters.handlerErrors.Add(1)
-	// The default logger drops repeats itself. The limit would hide a new cause that closely follows another.
+	// The rate limit applies only to the user's logger. The default logger drops repeats itself: it logs each cause
+	// once for each topic. A rate limit in front of it could hide a new cause that closely follows another.
 	if more, ok := s.failures.allow(); ok || !s.bus.hasLogger {
 		ctx, failure := s.bus.describeFailure(ctx, s.Topic(), err)
 		attributes = append(attributes, failure...)

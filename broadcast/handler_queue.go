@@ -148,9 +148,14 @@ func (q *handlerQueue) append(i item) {
 }
 
 // end returns the position after the last item: the number of items popped or still queued. A Fence call waits until
-// the handler reaches that position (a mark). Merging gaps lowers end, but never below a mark, which the handler could
-// then not reach. The gaps before a mark were merged when they were pushed, so a later merge only undoes a later
-// append.
+// the handler reaches that position (a mark).
+//
+// end must never fall below a mark, because the handler could then not reach the mark. Merging gaps lowers end, but
+// only undoes an append that followed the mark:
+//
+//  1. The queue ends with gap A, which limitGaps has merged as far as necessary. end is 70, and Fence marks 70.
+//  2. appendGap adds gap B, so end is 71.
+//  3. limitGaps merges B into A, so end is 70 again. The handler reaches the mark when it has finished A.
 func (q *handlerQueue) end() uint64 { return q.popped + uint64(q.count) }
 
 // A mark is a position in the queue. Fence waits until the handler has processed all items before the mark.

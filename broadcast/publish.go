@@ -20,7 +20,8 @@ import (
 //	Publish, busy sender:  prepare → publish → (send queue) → sendQueued → sendWithRetries → send
 //	Enqueue:               prepare → enqueue → (send queue) → sendQueued → sendWithRetries → send
 //
-// receive.go continues on the subscriber's node.
+// send passes the frame to Transport.Send. On each subscriber's node, the transport then calls receiver.Frame, where
+// receive.go continues. If the transport does not echo frames, loopBack makes that call for the publisher's own bus.
 
 // Publish sends a message to every subscriber of its topic, and returns when the broker has accepted it. While the
 // broker is unavailable, the message waits in the send queue and is retried, until ctx ends or Options.OutboxTimeout
@@ -35,8 +36,13 @@ import (
 // A topic without a subscription stops its heartbeats about a minute (63 times Options.Heartbeat) after its last
 // message. The bus keeps memory for each topic until Close, so put user IDs in the payload, not in the topic.
 //
-// If the outcome is unknown, the error wraps [ErrUndelivered] and the error of the context or the transport. If the
-// message was not sent, the error is [ErrOutboxFull], [ErrTooLarge], [ErrInvalidMessage] or [ErrClosed].
+// Check an error in this order, because a broker's refusal also wraps ErrUndelivered:
+//
+//   - [ErrOutboxFull], [ErrTooLarge] or [ErrRejected]: the bus or the broker refused the message. It was not sent,
+//     unless an earlier attempt reached the broker without being acknowledged.
+//   - [ErrUndelivered]: the message may have been sent. The error also wraps ErrClosed, or the error of the context or
+//     the transport.
+//   - [ErrInvalidMessage] or [ErrClosed]: the message was not sent.
 func (b *Bus) Publish(ctx context.Context, m Message) error {
 	ctx, span, s, err := b.prepare(ctx, &m)
 	if err == nil {

@@ -9,7 +9,8 @@ import (
 	"sync"
 )
 
-// A wire is how a node reaches Redis. It can tell the invalidation link from the connections that carry data, and cut it.
+// A wire is how a node reaches Redis. It can tell the tracking connection (the link) from the connections that carry
+// data, and cut it.
 type wire struct {
 	mu    sync.Mutex
 	cut   bool
