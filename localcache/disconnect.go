@@ -22,7 +22,7 @@ func (s *Shard) Hold() {
 	s.update(func(row *shardState) {
 		if row.epoch != epochNone {
 			row.keep()
-			row.paused = row.epoch
+			row.heldEpoch = row.epoch
 			row.stopServing()
 		}
 	})
@@ -36,7 +36,7 @@ func (s *Shard) Doubt() {
 			row.keep()
 		}
 		row.stopServing()
-		row.paused = epochNone
+		row.heldEpoch = epochNone
 		row.keptAsOf = math.MinInt64
 	})
 }
@@ -46,18 +46,18 @@ func (s *Shard) Doubt() {
 // returns false and changes nothing.
 func (s *Shard) Resume(asOf Instant) (resumed bool) {
 	s.update(func(row *shardState) {
-		epoch := max(row.paused, row.epoch)
-		resumed = epoch != epochNone && row.fill == epochNone
+		epoch := max(row.heldEpoch, row.epoch)
+		resumed = epoch != epochNone && row.fillEpoch == epochNone
 		if !resumed {
 			return
 		}
-		if row.kept == epoch {
-			row.kept = epochNone
+		if row.keptFrom == epoch {
+			row.keptFrom = epochNone
 		}
 		row.goLive(epoch)
-		// Token.Current compares last. Without a new value, a fetch that began during this outage would look up to date
-		// again during the next outage, and readers would share its old result.
-		row.last = lastEpoch.Add(1)
+		// Token.Current compares beginning. Without a new value, a fetch that began during this outage would look up to
+		// date again during the next outage, and readers would share its old result.
+		row.beginning = lastEpoch.Add(1)
 		row.asOf = max(row.asOf, asOf)
 	})
 	return resumed
@@ -67,7 +67,7 @@ func (s *Shard) Resume(asOf Instant) (resumed bool) {
 // epoch.
 func (s *Shard) Beginnings() uint64 {
 	if state := s.state(); state.epoch != epochNone {
-		return state.last
+		return state.beginning
 	}
 	return 0
 }
@@ -88,14 +88,14 @@ func (s *Shard) Restart(asOf Instant) uint64 {
 // result of [Shard.Beginnings]. If the epoch has ended or changed since then, Forget does nothing.
 func (s *Shard) Forget(beginning uint64) {
 	s.update(func(row *shardState) {
-		if row.epoch != epochNone && row.last == beginning {
-			row.kept = epochNone
+		if row.epoch != epochNone && row.beginning == beginning {
+			row.keptFrom = epochNone
 		}
 	})
 }
 
 // Keeps reports whether the shard retains entries from before a disconnect: see [Shard.Hold].
-func (s *Shard) Keeps() bool { return s.state().kept != epochNone }
+func (s *Shard) Keeps() bool { return s.state().keptFrom != epochNone }
 
 // Kept counts the entries from before a disconnect that have been neither replaced nor invalidated. It also returns
 // their keys for refetching, hottest first by approximate hit count. most limits the number of keys.
@@ -122,14 +122,14 @@ func (s *Shard) Kept(most int) (entries int, wanted []Key) {
 // keep marks the entries of the current epoch as retained across a disconnect. If an earlier epoch is already retained,
 // its older watermark applies to all.
 func (row *shardState) keep() {
-	if row.kept == epochNone {
-		row.kept, row.keptAsOf = row.epoch, row.asOf
+	if row.keptFrom == epochNone {
+		row.keptFrom, row.keptAsOf = row.epoch, row.asOf
 	}
 }
 
 // keeps reports whether the entries of an epoch are retained from before a disconnect. Get does not serve them.
 func (row *shardState) keeps(epoch uint64) bool {
-	return row.kept != epochNone && epoch >= row.kept && epoch != row.epoch
+	return row.keptFrom != epochNone && epoch >= row.keptFrom && epoch != row.epoch
 }
 
 func (t *shardTable) keeps(o origin) bool {

@@ -71,7 +71,7 @@ func (v *view) check(k Key, t Token, cost int64) FillResult {
 	switch {
 	case v.closed.Load() || c.closed():
 		return FillClosed
-	case !t.Live() || t.shard.cache != c || t.shard.state().fill != t.epoch:
+	case !t.Live() || t.shard.cache != c || t.shard.state().fillEpoch != t.epoch:
 		return FillEpoch
 	case t.stripe != c.stripe(k) || t.stripe.Load() != t.generation:
 		return FillInvalidated

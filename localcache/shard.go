@@ -44,49 +44,49 @@ type Shard struct {
 
 // shardState is one row of the table of all shards. The fields that differ from epochNone tell the state of a [Shard]:
 //
-//	suspended  none of epoch, fill, paused and kept
-//	live       epoch and fill; after Restart, also kept
-//	frozen     epoch; after Restart, also kept
-//	held       paused and kept
-//	doubted    kept
+//	suspended  none of epoch, fillEpoch, heldEpoch and keptFrom
+//	live       epoch and fillEpoch; after Restart, also keptFrom
+//	frozen     epoch; after Restart, also keptFrom
+//	held       heldEpoch and keptFrom
+//	doubted    keptFrom
 type shardState struct {
-	owner *Shard  // nil for a free row; NewShard reuses the rows of closed shards
-	epoch uint64  // only entries of this epoch are served
-	fill  uint64  // the epoch that a fill's Token must have; equals epoch, or epochNone after Freeze
-	last  uint64  // changes whenever an epoch begins or resumes, which tells one outage from the next
-	asOf  Instant // the watermark: every write acknowledged before it has been applied
+	owner     *Shard  // nil for a free row; NewShard reuses the rows of closed shards
+	epoch     uint64  // only entries of this epoch are served
+	fillEpoch uint64  // the epoch that a fill's Token must have; equals epoch, or epochNone after Freeze
+	beginning uint64  // changes whenever an epoch begins or resumes, which tells one outage from the next
+	asOf      Instant // the watermark: every write acknowledged before it has been applied
 
 	// These fields describe the entries that are retained across a disconnect: see disconnect.go.
-	paused   uint64  // the epoch that Hold has interrupted, and that Resume may continue
-	kept     uint64  // the oldest epoch whose entries are retained, or epochNone
-	keptAsOf Instant // the watermark at the disconnect that ended that epoch
+	heldEpoch uint64  // the epoch that Hold has interrupted, and that Resume may continue
+	keptFrom  uint64  // the oldest epoch whose entries are retained, or epochNone
+	keptAsOf  Instant // the watermark at the disconnect that ended that epoch
 }
 
 // beginEpoch makes the shard live in a new epoch, and returns that epoch.
 func (row *shardState) beginEpoch() uint64 {
 	epoch := lastEpoch.Add(1)
 	row.goLive(epoch)
-	row.last = epoch
+	row.beginning = epoch
 	return epoch
 }
 
 // goLive lets the shard serve and accept the entries of an epoch.
 func (row *shardState) goLive(epoch uint64) {
 	row.epoch = epoch
-	row.fill = epoch
-	row.paused = epochNone
+	row.fillEpoch = epoch
+	row.heldEpoch = epochNone
 }
 
 // stopServing ends the shard's hits and fills.
 func (row *shardState) stopServing() {
 	row.epoch = epochNone
-	row.fill = epochNone
+	row.fillEpoch = epochNone
 }
 
 // discardKept gives up the entries from before a disconnect, and the chance to resume their epoch.
 func (row *shardState) discardKept() {
-	row.paused = epochNone
-	row.kept = epochNone
+	row.heldEpoch = epochNone
+	row.keptFrom = epochNone
 }
 
 // A shardTable has the state of all shards, and is immutable once published. A read must load the table before it looks
@@ -159,11 +159,11 @@ func (s *Shard) RenewUnconfirmed() uint64 {
 func (s *Shard) Flush() {
 	s.update(func(row *shardState) {
 		row.discardKept()
-		row.last = lastEpoch.Add(1)
-		if row.fill != epochNone {
-			row.fill = row.last
+		row.beginning = lastEpoch.Add(1)
+		if row.fillEpoch != epochNone {
+			row.fillEpoch = row.beginning
 		}
-		row.epoch = row.fill
+		row.epoch = row.fillEpoch
 	})
 }
 
@@ -190,14 +190,14 @@ func (s *Shard) Suspend() {
 // Freeze refuses fills and stops the watermark, until a call such as Renew, Restart or Resume makes the shard live
 // again. Entries are still served to readers that accept the watermark. It does nothing to a suspended shard.
 func (s *Shard) Freeze() {
-	s.update(func(row *shardState) { row.fill = epochNone })
+	s.update(func(row *shardState) { row.fillEpoch = epochNone })
 }
 
 // Confirm advances the watermark to asOf. [View.Invalidate] must have returned for every write that the server
 // acknowledged before asOf. Confirm does nothing if asOf is earlier than the watermark, or if the shard is not live.
 func (s *Shard) Confirm(asOf Instant) {
 	s.update(func(row *shardState) {
-		if row.fill != epochNone {
+		if row.fillEpoch != epochNone {
 			row.asOf = max(row.asOf, asOf)
 		}
 	})
@@ -215,7 +215,7 @@ func (s *Shard) Epoch() uint64 { return s.row().epoch }
 func (s *Shard) AsOf() Instant { return s.row().asOf }
 
 // Live reports whether fills are allowed: renewed, and since then neither suspended nor frozen.
-func (s *Shard) Live() bool { return s.state().fill != epochNone }
+func (s *Shard) Live() bool { return s.state().fillEpoch != epochNone }
 
 func (s *Shard) state() shardState { return *s.row() }
 
@@ -251,7 +251,7 @@ func (s *Shard) update(change func(*shardState)) {
 	}
 	c.shards.Store(&table)
 	epochEnded := before.epoch != epochNone && before.epoch != after.epoch
-	keptDiscarded := before.kept != epochNone && after.kept == epochNone
+	keptDiscarded := before.keptFrom != epochNone && after.keptFrom == epochNone
 	if epochEnded || keptDiscarded {
 		c.sweepRequests.Give()
 	}

@@ -12,7 +12,7 @@ type Token struct {
 	stripe     *atomic.Uint64
 	generation uint64
 	epoch      uint64
-	last       uint64 // shardState.last when the token was taken; see Current
+	beginning  uint64 // shardState.beginning when the token was taken; see Current
 }
 
 // Token returns the permit to fill k with a value that is fetched after this call. It records the invalidation count of
@@ -35,8 +35,8 @@ func (v *view) Token(k Key, s *Shard) Token {
 func (v *view) token(k Key, s *Shard) (t Token, keeps bool) {
 	stripe := v.cache.stripe(k)
 	generation, state := stripe.Load(), s.state()
-	t = Token{shard: s, stripe: stripe, generation: generation, epoch: state.fill, last: state.last}
-	return t, state.kept != epochNone
+	t = Token{shard: s, stripe: stripe, generation: generation, epoch: state.fillEpoch, beginning: state.beginning}
+	return t, state.keptFrom != epochNone
 }
 
 // Current reports whether a value fetched since the token was taken is as fresh as one fetched now. The key must not
@@ -48,7 +48,7 @@ func (t Token) Current() bool {
 		return false
 	}
 	state := t.shard.state()
-	return state.fill == t.epoch && state.last == t.last
+	return state.fillEpoch == t.epoch && state.beginning == t.beginning
 }
 
 // Live reports whether the token can lead to a stored entry at all, that is, whether the shard was live when it was
