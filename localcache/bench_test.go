@@ -158,7 +158,7 @@ func BenchmarkInvalidateResident(b *testing.B) {
 	const batch = 100_000
 	c, v, s := benchCache(b, 1<<30)
 	names := benchNames(batch)
-	var evicted atomic.Int64
+	var removed atomic.Int64
 	b.ReportAllocs()
 	n := 0
 	for b.Loop() {
@@ -168,11 +168,11 @@ func BenchmarkInvalidateResident(b *testing.B) {
 			b.StartTimer()
 		}
 		if v.Invalidate(v.Key(names[n%batch]), Tracking) {
-			evicted.Add(1)
+			removed.Add(1)
 		}
 		n++
 	}
-	if got := evicted.Load(); got != int64(n) {
+	if got := removed.Load(); got != int64(n) {
 		b.Fatalf("%d of %d were resident", got, n)
 	}
 }

@@ -71,10 +71,10 @@ type Cache struct {
 	peak      int    // the most entries that the current ristretto cache has held
 	halfFull  bool   // eviction is near, so ristretto needs to know the access frequencies
 
-	removed [removalReasons]uint64
-	fills   [fillResults]uint64
-	evicted [causes]uint64
-	absent  [causes]uint64
+	removed     [removalReasons]uint64
+	fills       [fillResults]uint64
+	invalidated [causes]uint64
+	absent      [causes]uint64
 
 	recent recentInvalidations
 

@@ -52,7 +52,7 @@ func TestClosed(t *testing.T) {
 		t.Errorf("Fill: %v", r)
 	}
 	if v.Invalidate(k, Local) {
-		t.Error("Invalidate evicted something")
+		t.Error("Invalidate removed something")
 	}
 	if _, ok := v.Peek(k); ok {
 		t.Error("Peek found something")
@@ -153,14 +153,14 @@ func TestCloseDuringFillAndInvalidation(t *testing.T) {
 	filled, invalidated := v.Key("filled"), v.Key("invalidated")
 	mustFill(t, v, invalidated, v.Token(invalidated, s), "value", Never, 0)
 	var result FillResult
-	var evicted bool
+	var removed bool
 	finishFill := b.run(filled, func() { result = v.Fill(filled, v.Token(filled, s), "value", Never, 0) })
-	finishInvalidation := b.run(invalidated, func() { evicted = v.Invalidate(invalidated, Local) })
+	finishInvalidation := b.run(invalidated, func() { removed = v.Invalidate(invalidated, Local) })
 	c.Close()
 	finishFill()
 	finishInvalidation()
-	if result != FillClosed || evicted {
-		t.Errorf("Fill: %v, Invalidate: %t", result, evicted)
+	if result != FillClosed || removed {
+		t.Errorf("Fill: %v, Invalidate: %t", result, removed)
 	}
 	checkBooks(t, c)
 }

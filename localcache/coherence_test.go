@@ -212,7 +212,7 @@ func TestTwoInvalidations(t *testing.T) {
 	}
 	finish()
 	if !fast || slow {
-		t.Errorf("the first that returned evicted it: %t, the other: %t", fast, slow)
+		t.Errorf("the first that returned removed it: %t, the other: %t", fast, slow)
 	}
 	checkBooks(t, c)
 }
@@ -274,7 +274,7 @@ func TestHalfCollision(t *testing.T) {
 				t.Error("Peek of another key found something")
 			}
 			if v.Invalidate(b, Tracking) {
-				t.Error("invalidating another key evicted something")
+				t.Error("invalidating another key removed something")
 			}
 			mustFill(t, v, b, v.Token(b, s), "b", Never, 0)
 			for want, k := range map[string]Key{"a": a, "b": b} {

@@ -38,7 +38,7 @@ func Example() {
 	slow := users.Token(key, server)
 	fetched := database["42"]
 	database["42"] = "Grace"
-	fmt.Println("announced, evicted:", users.Invalidate(key, localcache.Tracking))
+	fmt.Println("announced, removed:", users.Invalidate(key, localcache.Tracking))
 	fmt.Println("the slow fetch:", users.Fill(key, slow, fetched, localcache.Never, int64(len(fetched))))
 	get()
 	get()
@@ -48,7 +48,7 @@ func Example() {
 	// Output:
 	// miss: Ada filled
 	// hit: Ada
-	// announced, evicted: true
+	// announced, removed: true
 	// the slow fetch: invalidated
 	// miss: Grace filled
 	// hit: Grace

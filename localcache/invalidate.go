@@ -35,9 +35,9 @@ func (c Cause) String() string {
 	}
 }
 
-// Invalidate evicts k and invalidates all its earlier tokens. No Get that begins after Invalidate returns serves a
-// value filled with such a token. It reports whether there was an entry to evict.
-func (v *view) Invalidate(k Key, cause Cause) (evicted bool) {
+// Invalidate removes k's entry and invalidates all its earlier tokens. No Get that begins after Invalidate returns
+// serves a value filled with such a token. It reports whether there was an entry to remove.
+func (v *view) Invalidate(k Key, cause Cause) (removed bool) {
 	if v.closed.Load() || !v.cache.invalidate(k, cause) {
 		return false
 	}
@@ -46,14 +46,14 @@ func (v *view) Invalidate(k Key, cause Cause) (evicted bool) {
 }
 
 // Discard is [View.Invalidate] for a change that is no write, such as the caller's own load. It does not count as an
-// invalidation, and an evicted entry counts as replaced.
-func (v *view) Discard(k Key) (evicted bool) {
+// invalidation, and a removed entry counts as replaced.
+func (v *view) Discard(k Key) (removed bool) {
 	return !v.closed.Load() && v.cache.invalidate(k, uncounted)
 }
 
 // invalidate removes the key's entry. It also increments the generation of the key's stripe (group of keys), so that a
 // fetch in progress cannot fill the old value.
-func (c *Cache) invalidate(k Key, cause Cause) (evicted bool) {
+func (c *Cache) invalidate(k Key, cause Cause) (removed bool) {
 	c.beforeLock(k)
 	// The key's generation and index bucket are seldom in the CPU cache when an invalidation arrives. Loading both
 	// before the lock overlaps the two CPU cache misses.
@@ -84,7 +84,7 @@ func (c *Cache) invalidate(k Key, cause Cause) (evicted bool) {
 		c.drop(e, removedReplaced)
 	default:
 		c.drop(e, removedInvalidated)
-		c.evicted[cause]++
+		c.invalidated[cause]++
 	}
 	return true
 }
@@ -92,13 +92,13 @@ func (c *Cache) invalidate(k Key, cause Cause) (evicted bool) {
 // ttlRounding is how much earlier a key may expire in Redis than in L1, because Redis reports TTLs in milliseconds.
 const ttlRounding = time.Millisecond
 
-// Invalidation describes an invalidation that evicted an entry.
+// Invalidation describes an invalidation that removed an entry.
 type Invalidation struct {
 	Cause Cause
 	At    Instant
 }
 
-// LastInvalidation returns the last invalidation that evicted an entry of k, if it is still remembered. The cache
+// LastInvalidation returns the last invalidation that removed an entry of k, if it is still remembered. The cache
 // remembers one for each of 1,024 groups of keys.
 func (v *view) LastInvalidation(k Key) (Invalidation, bool) { return v.cache.recent.last(k) }
 
@@ -107,7 +107,7 @@ const (
 	recentBytes  = recentGroups * 40
 )
 
-// recentInvalidations remembers the last evicting invalidation of each group of keys, for LastInvalidation.
+// recentInvalidations remembers the last invalidation that removed an entry, for each group of keys.
 type recentInvalidations [recentGroups]struct {
 	mu   sync.Mutex
 	key  Key

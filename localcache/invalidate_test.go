@@ -8,7 +8,7 @@ func TestInvalidate(t *testing.T) {
 	for _, cause := range []Cause{Tracking, Broadcast, Local} {
 		k := v.Key(cause.String())
 		if v.Invalidate(k, cause) {
-			t.Errorf("%v: an absent key was evicted", cause)
+			t.Errorf("%v: an absent key was removed", cause)
 		}
 		if _, ok := v.LastInvalidation(k); ok {
 			t.Errorf("%v: an invalidation without effect is remembered", cause)
@@ -17,7 +17,7 @@ func TestInvalidate(t *testing.T) {
 		c.Wait()
 		before := Now()
 		if !v.Invalidate(k, cause) {
-			t.Errorf("%v: a resident key was not evicted", cause)
+			t.Errorf("%v: a resident key was not removed", cause)
 		}
 		last, ok := v.LastInvalidation(k)
 		if !ok || last.Cause != cause || last.At < before || last.At > Now() {

@@ -43,8 +43,8 @@ type InvalidationStats struct {
 
 // InvalidationCounts counts invalidations by their effect.
 type InvalidationCounts struct {
-	Evicted uint64 `json:"evicted"`
-	Absent  uint64 `json:"absent"`
+	Evicted uint64 `json:"evicted"` // removed an entry; EvictionStats does not count these
+	Absent  uint64 `json:"absent"`  // found no entry
 }
 
 // Stats returns the statistics of all views together.
@@ -52,7 +52,7 @@ func (c *Cache) Stats() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	counts := func(cause Cause) InvalidationCounts {
-		return InvalidationCounts{Evicted: c.evicted[cause], Absent: c.absent[cause]}
+		return InvalidationCounts{Evicted: c.invalidated[cause], Absent: c.absent[cause]}
 	}
 	return Stats{
 		Items:    int64(c.entries),

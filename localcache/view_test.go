@@ -22,7 +22,7 @@ func TestViewsShareNothing(t *testing.T) {
 		t.Errorf("Get by the other view: %v", r)
 	}
 	if w.Invalidate(w.Key("k"), Local) {
-		t.Error("the other view evicted it")
+		t.Error("the other view removed it")
 	}
 	if v.Name() != "same" {
 		t.Error(v.Name())
