@@ -2,6 +2,7 @@ package localcache
 
 import (
 	"iter"
+	"sync"
 	"time"
 	"unsafe"
 )
@@ -133,4 +134,44 @@ func (v *view) FilledAt(k Key) (Instant, bool) {
 		return 0, false
 	}
 	return e.filled(), true
+}
+
+// Invalidation describes an invalidation that removed an entry.
+type Invalidation struct {
+	Cause Cause
+	At    Instant
+}
+
+// LastInvalidation returns the last invalidation that removed an entry of k, if it is still remembered. The cache
+// remembers one for each of 1,024 groups of keys.
+func (v *view) LastInvalidation(k Key) (Invalidation, bool) { return v.cache.recent.last(k) }
+
+const (
+	recentGroups = 1024
+	recentBytes  = recentGroups * 40
+)
+
+// recentInvalidations remembers the last invalidation that removed an entry, for each group of keys.
+type recentInvalidations [recentGroups]struct {
+	mu   sync.Mutex
+	key  Key
+	what Invalidation
+}
+
+func (r *recentInvalidations) add(k Key, cause Cause) {
+	now := Now()
+	group := &r[k.hi%recentGroups]
+	group.mu.Lock()
+	defer group.mu.Unlock()
+	group.key, group.what = k, Invalidation{Cause: cause, At: now}
+}
+
+func (r *recentInvalidations) last(k Key) (Invalidation, bool) {
+	group := &r[k.hi%recentGroups]
+	group.mu.Lock()
+	defer group.mu.Unlock()
+	if group.key != k {
+		return Invalidation{}, false
+	}
+	return group.what, true
 }
