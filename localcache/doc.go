@@ -9,8 +9,9 @@
 //   - A [View.Get] that begins after a [View.Invalidate] of the key has returned never serves a value whose token was
 //     taken before that call. It does not matter whether the value was resident, on its way into the store, or still
 //     being fetched.
-//   - After [Shard.Renew], [Shard.Restart], [Shard.Suspend] or [Shard.Close] has returned, Get serves no value of that
-//     shard whose token was taken before the call. After [Shard.Hold], the same applies until [Shard.Resume].
+//   - After [Shard.Renew], [Shard.Restart], [Shard.Flush], [Shard.Suspend], [Shard.Doubt] or [Shard.Close] has
+//     returned, Get serves no value of that shard whose token was taken before the call. After [Shard.Hold], the same
+//     applies until [Shard.Resume].
 //   - A Get that passes notBefore serves nothing that its shard's server had overwritten before notBefore, provided
 //     that [Shard.Confirm] is called correctly. The check is part of the read: no background work can be late for it.
 //   - Nothing is served at or after its deadline.

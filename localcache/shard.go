@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// epochNone is the epoch of a suspended shard, which serves nothing: see [Shard]. No entry carries it.
+// epochNone stands for no epoch. It is the epoch of a suspended, held or doubted [Shard], for which Get serves nothing.
+// No entry carries it.
 const epochNone = 0
 
 // A Shard is what L1 knows about one Redis server: an epoch and a watermark. An epoch is a period in which no
@@ -155,7 +156,7 @@ func (s *Shard) RenewUnconfirmed() uint64 {
 }
 
 // Flush discards the shard's entries and invalidates its tokens. A live shard begins a new epoch, as with
-// [Shard.Renew]. A suspended shard stays suspended, and a frozen shard becomes suspended.
+// [Shard.Renew]. A shard in any other state is suspended afterwards, also a frozen, held or doubted one.
 func (s *Shard) Flush() {
 	s.update(func(row *shardState) {
 		row.discardKept()
@@ -188,7 +189,7 @@ func (s *Shard) Suspend() {
 }
 
 // Freeze refuses fills and stops the watermark, until a call such as Renew, Restart or Resume makes the shard live
-// again. Entries are still served to readers that accept the watermark. It does nothing to a suspended shard.
+// again. Entries are still served to readers that accept the watermark. It does nothing unless the shard is live.
 func (s *Shard) Freeze() {
 	s.update(func(row *shardState) { row.fillEpoch = epochNone })
 }
@@ -214,7 +215,8 @@ func (s *Shard) Epoch() uint64 { return s.row().epoch }
 // AsOf returns the watermark. It is meaningless while there is no epoch.
 func (s *Shard) AsOf() Instant { return s.row().asOf }
 
-// Live reports whether fills are allowed: renewed, and since then neither suspended nor frozen.
+// Live reports whether the shard is live, the only state that accepts fills. A suspended, frozen, held or doubted shard
+// is not live.
 func (s *Shard) Live() bool { return s.state().fillEpoch != epochNone }
 
 func (s *Shard) state() shardState { return *s.row() }
