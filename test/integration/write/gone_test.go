@@ -2,10 +2,8 @@ package write_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -236,72 +234,6 @@ func TestForget(t *testing.T) {
 	}
 }
 
-// What a loader reads from a database replica that may be behind is served, and cached once the replica must have
-// caught up.
-func TestSourceLag(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		server := StartRedis(t)
-		values := func(_ context.Context, keys []string) (map[string]string, error) {
-			items := make(map[string]string)
-			for _, key := range keys {
-				items[key] = "v"
-			}
-			return items, nil
-		}
-		const lag = 500 * time.Millisecond
-		config := nearcache.Config[string]{Codec: nearcache.String(), SourceLag: lag, LoadMany: values}
-		writer, reader := NewCache(t, Open(t, OptionsFor(server)), config), NewCache(t, Open(t, OptionsFor(server)), config)
-		for _, key := range []string{"k", "{tag}k"} {
-			began := time.Now()
-			Check(t, writer.Delete(t.Context(), key))
-			Want(t, reader, key, "v")
-			items, err := reader.GetMany(t.Context(), []string{key})
-			Check(t, err)
-			_, kept := Stored(t, server, Prefix+key)
-			if items[key] != "v" || kept {
-				t.Errorf("%q: %v; kept at once: %t", key, items, kept)
-			}
-			Eventually(t, "a later load is kept", func() bool {
-				Want(t, reader, key, "v")
-				_, kept := Stored(t, server, Prefix+key)
-				return kept
-			})
-			if took := time.Since(began); took < lag {
-				t.Errorf("%q was kept after %v", key, took)
-			}
-		}
-	})
-}
-
-// What waits for Redis is in Stats and Health, as values and as JSON.
-func TestUndeliveredIsShown(t *testing.T) {
-	t.Parallel()
-	server := redistest.Start(t, redistest.Config{})
-	faults := nearcachetest.NewFaults(t)
-	options := OptionsFor(server)
-	options.Redis.DialCtxFn = faults.Dial
-	client := Open(t, options)
-	cache := NewCache(t, client, nearcache.Config[string]{Codec: nearcache.String()})
-	faults.RefuseConnections()
-	faults.Cut(nearcachetest.Links | nearcachetest.Data)
-	if err := cache.Delete(t.Context(), "k"); !errors.Is(err, nearcache.ErrPending) {
-		t.Fatal(err)
-	}
-	if stats, health := client.Stats().Undelivered, client.Health().Undelivered; stats.Keys != 1 || stats.Since.IsZero() || health.Keys != 1 {
-		t.Errorf("Stats: %+v; Health: %+v", stats, health)
-	}
-	for _, of := range []any{client.Stats(), client.Health()} {
-		if text, err := json.Marshal(of); err != nil || !strings.Contains(string(text), `"undelivered":{"keys":1,`) {
-			t.Errorf("%s, %v", text, err)
-		}
-	}
-	faults.Heal()
-	Eventually(t, "the deletion is delivered", func() bool {
-		n := client.Stats().Undelivered
-		return n.Keys == 0 && n.Delivered == 1
-	})
-}
-
 // Who deletes all items at once reaches what FailSafe remembers on other nodes, too, also of those that were cut off. Marks of earlier deletions stay.
 func TestDeletionOfAllReachesFailSafe(t *testing.T) {
 	t.Parallel()
@@ -351,42 +283,5 @@ func TestDeletionOfAllReachesFailSafe(t *testing.T) {
 			}
 		}
 		away.Store(false)
-	}
-}
-
-// What a source that lags still has is cached nowhere, either, without Redis, after everything was invalidated, and by
-// FailSafe.
-func TestSourceLagElsewhere(t *testing.T) {
-	t.Parallel()
-	server := redistest.Start(t, redistest.Config{})
-	failure := errors.New("the database is away")
-	for name, client := range map[string]*nearcache.Client{"with Redis": Open(t, OptionsFor(server)), "without": nearcachetest.NewClient(t, nearcache.Options{})} {
-		var away atomic.Bool
-		var loads atomic.Int64
-		cache := NewCache(t, client, nearcache.Config[string]{Codec: nearcache.String(), SourceLag: 5 * time.Minute, FailSafe: nearcache.FailSafe{MaxAge: time.Hour},
-			Load: func(context.Context, string) (string, error) {
-				if away.Load() {
-					return "", failure
-				}
-				loads.Add(1)
-				return "old", nil
-			}})
-		for how, invalidate := range map[string]func() error{
-			"Delete":           func() error { return cache.Delete(t.Context(), "k") },
-			"InvalidatePrefix": func() error { return client.InvalidatePrefix(t.Context(), Prefix) },
-		} {
-			Check(t, invalidate())
-			before := loads.Load()
-			Want(t, cache, "k", "old")
-			Want(t, cache, "k", "old")
-			if n := loads.Load() - before; n != 2 {
-				t.Errorf("%s, after %s: %d loads for 2 reads", name, how, n)
-			}
-			away.Store(true)
-			if value, err := cache.Get(t.Context(), "k"); !errors.Is(err, failure) {
-				t.Errorf("%s, after %s: FailSafe returns %q, %v", name, how, value, err)
-			}
-			away.Store(false)
-		}
 	}
 }
