@@ -2,7 +2,6 @@ package inflight
 
 import (
 	"container/list"
-	"time"
 
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -30,12 +29,11 @@ func (q *ticketQueue) remove(t *Ticket) {
 	t.place = nil
 }
 
-// pop removes the ticket that gets the next slot. needed is how much time its reader should have left. The queue must
-// not be empty.
-func (q *ticketQueue) pop(now localcache.Instant, needed time.Duration) *Ticket {
+// pop removes the ticket that gets the next slot. The queue must not be empty.
+func (q *ticketQueue) pop(now localcache.Instant, usual *usualDurations) *Ticket {
 	for q.waiting.Len() > 0 {
 		oldest := ticketAt(q.waiting.Front())
-		if oldest.deadline == 0 || oldest.deadline.Sub(now) >= needed {
+		if oldest.deadline == 0 || oldest.deadline.Sub(now) >= usual.needed(oldest.class) {
 			break
 		}
 		q.waiting.Remove(oldest.place)

@@ -11,6 +11,9 @@ import (
 
 const ms = time.Millisecond
 
+// needing450 gives the tickets of queueOf a usual duration for which they need 450 ms.
+var needing450 = &usualDurations{300 * ms}
+
 // at returns an instant of a test's own clock.
 func at(d time.Duration) localcache.Instant { return localcache.Instant(0).Add(d) }
 
@@ -26,13 +29,13 @@ func queueOf(deadlines ...time.Duration) (*ticketQueue, []*Ticket) {
 }
 
 func TestOrderOfSlots(t *testing.T) {
-	const now, needed = 1000 * ms, 400 * ms
+	const now = 1000 * ms
 	for name, test := range map[string]struct {
 		deadlines []time.Duration
 		order     []int
 	}{
-		"all readers have time":        {[]time.Duration{1500 * ms, 1400 * ms, 1600 * ms}, []int{0, 1, 2}},
-		"late readers come last":       {[]time.Duration{1100 * ms, 1399 * ms, 1400 * ms, 1500 * ms}, []int{2, 3, 1, 0}},
+		"all readers have time":        {[]time.Duration{1500 * ms, 1450 * ms, 1600 * ms}, []int{0, 1, 2}},
+		"late readers come last":       {[]time.Duration{1100 * ms, 1449 * ms, 1450 * ms, 1500 * ms}, []int{2, 3, 1, 0}},
 		"no reader has time":           {[]time.Duration{1100 * ms, 1200 * ms, 1300 * ms}, []int{2, 1, 0}},
 		"no deadline keeps its place":  {[]time.Duration{1100 * ms, 1500 * ms, 0, 1600 * ms}, []int{1, 2, 3, 0}},
 		"later readers share a ticket": {[]time.Duration{900 * ms, 1100 * ms, 1500 * ms}, []int{0, 2, 1}},
@@ -41,7 +44,7 @@ func TestOrderOfSlots(t *testing.T) {
 		q, tickets := queueOf(test.deadlines...)
 		var order []int
 		for q.len() > 0 {
-			order = append(order, slices.Index(tickets, q.pop(at(now), needed)))
+			order = append(order, slices.Index(tickets, q.pop(at(now), needing450)))
 		}
 		if !slices.Equal(order, test.order) {
 			t.Errorf("%s: the tickets got their slots in the order %v, want %v", name, order, test.order)
@@ -51,19 +54,19 @@ func TestOrderOfSlots(t *testing.T) {
 
 func TestPassedOverTicketGetsItsPlaceBackAfterItsDeadline(t *testing.T) {
 	q, tickets := queueOf(100*ms, 1000*ms, 1000*ms)
-	if q.pop(at(50*ms), 400*ms) != tickets[1] {
+	if q.pop(at(50*ms), needing450) != tickets[1] {
 		t.Fatal("the late ticket was not passed over")
 	}
-	if q.pop(at(101*ms), 400*ms) != tickets[0] {
+	if q.pop(at(101*ms), needing450) != tickets[0] {
 		t.Error("the ticket that later readers share was passed over again")
 	}
 }
 
 func TestPassedOverTicketLeavesTheQueue(t *testing.T) {
 	q, tickets := queueOf(100*ms, 200*ms, 1000*ms)
-	q.pop(at(50*ms), 400*ms)
+	q.pop(at(50*ms), needing450)
 	q.remove(tickets[1])
-	if q.len() != 1 || q.pop(at(50*ms), 400*ms) != tickets[0] {
+	if q.len() != 1 || q.pop(at(50*ms), needing450) != tickets[0] {
 		t.Error("the queue does not hold exactly the remaining ticket")
 	}
 }
@@ -84,7 +87,8 @@ func TestDeadlineOfANestedRead(t *testing.T) {
 func BenchmarkSlotInALongQueue(b *testing.B) {
 	for _, waiting := range []int{1_000, 10_000, 100_000} {
 		b.Run(strconv.Itoa(waiting), func(b *testing.B) {
-			l := Limiter{Max: 1, usual: time.Hour}
+			l := Limiter{Max: 1}
+			l.usual.record(classOf(time.Hour), time.Hour)
 			deadline := localcache.Now().Add(time.Hour)
 			holder := l.Request(Foreground, deadline)
 			for range waiting {

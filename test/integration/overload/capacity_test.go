@@ -107,7 +107,7 @@ func (d demand) run(t *testing.T, cache getter) (failedPercent int) {
 }
 
 // The slots allow 50 queries a second, and 70 are wanted. So 29 % of the reads must fail.
-// An outer cache adds its own two orphans, whose reads still take slots.
+// An outer cache adds its own two orphans, whose reads can take two slots. The other eight leave 43 % to fail.
 func TestOverloadFailsOnlyTheExcess(t *testing.T) {
 	for name, open := range limitedCaches {
 		for _, redis := range []string{"healthy", "down"} {
@@ -119,7 +119,7 @@ func TestOverloadFailsOnlyTheExcess(t *testing.T) {
 				}
 				allowed := 35
 				if strings.HasPrefix(name, "loads of") {
-					allowed = 40
+					allowed = 45
 				}
 				if failed := (demand{perSecond: 70}).run(t, cache); failed > allowed {
 					t.Errorf("%d %% of the reads failed, want at most %d %%", failed, allowed)
@@ -138,10 +138,10 @@ func TestOverloadFailsOnlyTheExcess(t *testing.T) {
 // The estimate of a load's duration is far too high after a slow period. That must not fail a burst that fits.
 func TestBurstFitsAfterASlowPeriod(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
-		n := newLimitedNode(t, 4*time.Second)
+		n := newLimitedNode(t, 950*time.Millisecond)
 		cache := n.items(t)
 		for _, key := range Numbered("slow", 20) {
-			Check(t, errorOf(cache.Get(t.Context(), key)))
+			Check(t, errorOf(cache.Get(within(t, time.Second), key)))
 		}
 		n.db.took = 100 * time.Millisecond
 		var reading sync.WaitGroup
@@ -153,6 +153,26 @@ func TestBurstFitsAfterASlowPeriod(t *testing.T) {
 			})
 		}
 		reading.Wait()
+	})
+}
+
+// A job's slow loads share the slots with a request's quick load. The request is first in the queue, and has time.
+func TestSlowLoadsOfAJobDoNotMakeARequestLookLate(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		slow, quick := &source{took: 300 * time.Millisecond}, &source{took: 10 * time.Millisecond}
+		config := nearcache.Config[string]{Load: slowOrFast(slow, quick), MaxConcurrentLoads: 1}
+		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), config)
+		for _, key := range Numbered("slow", 30) {
+			Check(t, errorOf(cache.Get(within(t, 10*time.Second), key)))
+		}
+		running := Reading(within(t, 10*time.Second), cache, "slow and running")
+		time.Sleep(200 * time.Millisecond)
+		request := Reading(within(t, 300*time.Millisecond), cache, "quick")
+		time.Sleep(10 * time.Millisecond)
+		queued := Reading(within(t, 10*time.Second), cache, "slow and queued")
+		for _, answer := range []<-chan Answer{running, request, queued} {
+			Check(t, (<-answer).Err)
+		}
 	})
 }
 
