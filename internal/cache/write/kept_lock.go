@@ -2,6 +2,7 @@ package write
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"time"
 
@@ -107,7 +108,7 @@ func (w *Writer) hold(lock updateLock, kept *keptLock, keeper deferral.Keeper) {
 	case <-limit.Done():
 		lock.Dirty = lock.Dirty || !keeper.IsOpen() || w.Node.Closed()
 	}
-	lapsed := !time.Now().Before(lock.keepUntil) && keeper.IsOpen() && !w.Node.Closed()
+	lapsed := errors.Is(limit.Err(), context.DeadlineExceeded) && keeper.IsOpen() && !w.Node.Closed()
 	close(kept.handOver)
 	lock.Release(context.Background())
 	if lapsed {
