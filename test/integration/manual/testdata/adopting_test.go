@@ -1,5 +1,5 @@
 // TestAdopting runs these tests beside adopting.go and the Go blocks of docs/adopting.md. They follow the section
-// "Replacing your own Pub/Sub invalidation" in virtual time.
+// "Replacing your own Pub/Sub invalidation" in virtual time. The last test runs the fallback of docs/drop-in.md.
 package main
 
 import (
@@ -8,15 +8,18 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/goredis"
 	"github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -333,4 +336,38 @@ func TestRedisIsOptional(t *testing.T) {
 	if _, err := openWithOptionalRedis(t.Context(), "no URL"); err == nil {
 		t.Error("a wrong URL selects the embedded store")
 	}
+}
+
+func TestFallbackToTheReplicaMeetsItsDeadline(t *testing.T) {
+	harness.VirtualAlone(t, func(t *testing.T) {
+		server := harness.StartMemory(t)
+		server.Do(t, "SET", userKey, "Ada")
+		options := harness.OptionsFor(server)
+		options.Logger = slog.New(slog.DiscardHandler)
+		client := harness.Open(t, options)
+		rdb = redis.NewClient(&redis.Options{
+			Addr:            server.Addr(),
+			MinRetryBackoff: 50 * time.Millisecond, // the retries of one read then always outlast the deadline
+			Dialer: func(ctx context.Context, _, address string) (net.Conn, error) {
+				return options.Redis.DialCtxFn(ctx, address, nil, nil)
+			},
+		})
+		defer rdb.Close()
+		_, err := goredis.AttachTo(client, rdb)
+		harness.Check(t, err)
+		read := func() {
+			ctx, cancel := context.WithTimeout(t.Context(), 250*time.Millisecond)
+			defer cancel()
+			if name, err := getOrStale(ctx, userKey); name != "Ada" || err != nil {
+				t.Errorf("read %q, %v", name, err)
+			}
+		}
+		read()
+
+		server.Server.SetDemoted(true)
+		for range 100 {
+			read()
+			time.Sleep(50 * time.Millisecond)
+		}
+	})
 }
