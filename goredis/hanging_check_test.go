@@ -2,6 +2,7 @@ package goredis_test
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
@@ -63,5 +64,29 @@ func TestChecksResumeWithoutAReadTimeout(t *testing.T) {
 			p.Error("no check has reached the new primary")
 		}
 		p.wantHits("new")
+	})
+}
+
+// A slow dial stands in for the queue of the pool, which virtual time forbids.
+func TestLateReplyOfTheNewPrimaryDiscardsNoFill(t *testing.T) {
+	withNamedPair(t, func(p *namedPair) {
+		p.silence(redis.Options{ReadTimeout: 10 * time.Second, DialTimeout: time.Minute}, nearcache.Options{})
+		var reads sync.WaitGroup
+		defer reads.Wait()
+		// This read expects the old run ID. After ReadTimeout, go-redis repeats it on the new primary.
+		reads.Go(func() { p.rdb.Get(p.Context(), "test:early") })
+		time.Sleep(time.Second)
+		p.lead(p.next)
+		time.Sleep(7 * time.Second)
+
+		p.dialTime.Store(int64(5 * time.Second))
+		time.AfterFunc(time.Second, func() { p.dialTime.Store(0) })
+		p.want(p.Context(), "new")
+
+		before := p.client.Stats().Caches["rueidis"].LocalHits
+		p.want(p.Context(), "new")
+		if p.client.Stats().Caches["rueidis"].LocalHits == before {
+			p.Error("L1 has not stored the reply of the delayed read")
+		}
 	})
 }

@@ -22,6 +22,7 @@ type namedPair struct {
 	old, next          *host
 	forClient, forNode atomic.Pointer[host]
 	dials              atomic.Int64 // of go-redis
+	dialTime           atomic.Int64 // of go-redis, as a time.Duration
 	client             *nearcache.Client
 	hookOnly           bool
 }
@@ -49,6 +50,7 @@ func (p *namedPair) open(redisOptions redis.Options, options nearcache.Options) 
 	redisOptions.PoolSize = 1000 // a call that waits for the pool reuses a global timer, which virtual time forbids
 	redisOptions.Dialer = func(context.Context, string, string) (net.Conn, error) {
 		p.dials.Add(1)
+		time.Sleep(time.Duration(p.dialTime.Load()))
 		h := p.forClient.Load()
 		return h.dial(h.client)
 	}
