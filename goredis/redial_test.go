@@ -3,6 +3,7 @@ package goredis_test
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"net"
 	"strings"
 	"sync"
@@ -133,7 +134,7 @@ func TestReadsFailQuicklyUntilTheNameMoves(t *testing.T) {
 		var wrong, commands atomic.Int64
 		p.old.client.Observe(func([]string) { commands.Add(1) })
 		p.keepReading(3*time.Second, func(value string, err error, took time.Duration) {
-			namesCause := err != nil && strings.Contains(err.Error(), "a replica")
+			namesCause := errors.Is(err, nearcache.ErrUnavailable) && strings.Contains(err.Error(), "a replica")
 			if value != "" || !namesCause || took > 200*time.Millisecond {
 				wrong.Add(1)
 			}

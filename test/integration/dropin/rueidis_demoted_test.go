@@ -2,11 +2,13 @@ package dropin_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -43,7 +45,11 @@ func TestRueidisReadsWaitOnlyBrieflyForALateName(t *testing.T) {
 			demoteFor(server, 30*time.Second)
 			time.Sleep(3 * time.Second)
 			began := time.Now()
-			Mentions(t, read(t.Context(), client), "a replica", "try again")
+			err := read(t.Context(), client)
+			Mentions(t, err, "a replica", "try again")
+			if !errors.Is(err, nearcache.ErrUnavailable) {
+				t.Errorf("%v does not match ErrUnavailable", err)
+			}
 			if took := time.Since(began); took > 10*time.Millisecond {
 				t.Errorf("the read fails after %v", took)
 			}

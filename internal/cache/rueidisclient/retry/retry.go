@@ -6,6 +6,7 @@ package retry
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -283,7 +284,11 @@ func (p Policy) withRueidisError(result rueidis.RedisResult) rueidis.RedisResult
 		}
 	}
 	if unsent, ok := err.(*conn.DialError); ok { //nolint:errorlint // as above
-		return rueidis.NewErrorResult(unsent.Cause)
+		err = unsent.Cause
+		result = rueidis.NewErrorResult(err)
+	}
+	if errors.Is(err, conn.ErrNotPrimary) { // rueidis has no such error, because it would use the replica
+		return rueidis.NewErrorResult(fmt.Errorf("%.0w%w", errs.ErrUnavailable, err))
 	}
 	return result
 }
