@@ -90,3 +90,21 @@ func TestLateReplyOfTheNewPrimaryDiscardsNoFill(t *testing.T) {
 		}
 	})
 }
+
+// Checks keep their connection to the tracked primary here, so only a fill can notice the other primary.
+func TestReplyOfAnUntrackedPrimaryEndsHitsAtOnce(t *testing.T) {
+	withNamedPair(t, func(p *namedPair) {
+		p.open(redis.Options{}, nearcache.Options{})
+		p.wantHits("old")
+		held := p.rdb.Conn() // takes the main pool's only connection
+		defer held.Close()
+		check(p, held.Ping(p.Context()).Err())
+		p.forClient.Store(p.next)
+		check(p, p.rdb.Ping(p.Context()).Err())
+		time.Sleep(3 * time.Second)
+		p.wantHits("old")
+
+		check(p, p.rdb.Get(p.Context(), "test:other").Err(), redis.Nil)
+		p.want(p.Context(), "new")
+	})
+}
