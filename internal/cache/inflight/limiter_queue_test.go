@@ -88,9 +88,9 @@ func BenchmarkSlotInALongQueue(b *testing.B) {
 	for _, waiting := range []int{1_000, 10_000, 100_000} {
 		b.Run(strconv.Itoa(waiting), func(b *testing.B) {
 			l := Limiter{Max: 1}
-			l.usual.record(classOf(time.Hour), time.Hour)
 			deadline := localcache.Now().Add(time.Hour)
 			holder := l.Request(Foreground, deadline)
+			l.usual.record(classOf(time.Hour), time.Hour)
 			for range waiting {
 				l.Request(Foreground, deadline)
 			}
