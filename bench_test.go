@@ -1,0 +1,236 @@
+package nearcache_test
+
+import (
+	"context"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
+)
+
+// These benchmarks measure each kind of hit. The file stands alone, so a copy also runs in an older commit:
+//
+//	go test -run none -bench . bench_test.go
+
+const (
+	hotKeys   = 256 // a power of two, so that picking a key is cheap
+	batchKeys = 20
+)
+
+type benchItem struct {
+	Name  string
+	Price int64
+}
+
+func loadBenchItem[K any](context.Context, K) (*benchItem, error) { return &benchItem{"tea", 3}, nil }
+
+var benchConfig = nearcache.Config[*benchItem]{
+	Name: "items", Prefix: "bench:", TTL: time.Hour, Load: loadBenchItem[string],
+}
+
+type (
+	benchName string
+	benchKey  struct {
+		Tenant string
+		Number int64
+	}
+)
+
+func numberKey(i int) int64    { return 1_000_000 + int64(i) }
+func stringKey(i int) string   { return strconv.FormatInt(numberKey(i), 10) }
+func redisKey(i int) string    { return "bench:" + stringKey(i) }
+func structKey(i int) benchKey { return benchKey{"acme", numberKey(i)} }
+
+func keysOf[K any](key func(int) K, count int) []K {
+	keys := make([]K, count)
+	for i := range keys {
+		keys[i] = key(i)
+	}
+	return keys
+}
+
+// benchClient returns a client whose hits go on while a busy machine delays its heartbeats.
+func benchClient(b *testing.B) *nearcache.Client {
+	client, err := nearcache.Open(b.Context(), nearcache.Options{
+		Redis:         redistest.Start(b, redistest.Config{}).ClientOption(),
+		Prefixes:      []string{"bench:"},
+		MaxStaleness:  time.Minute,
+		RemoteTimeout: time.Minute,
+	})
+	testutil.Check(b, err)
+	b.Cleanup(func() { testutil.Check(b, client.Close(context.Background())) })
+	return client
+}
+
+func benchCache(b *testing.B) (*nearcache.Client, *nearcache.Cache[*benchItem]) {
+	client := benchClient(b)
+	cache, err := nearcache.New(client, benchConfig)
+	testutil.Check(b, err)
+	return client, cache
+}
+
+func benchKeyed[K comparable](b *testing.B) (*nearcache.Client, *nearcache.Keyed[K, *benchItem]) {
+	client, cache := benchCache(b)
+	keyed, err := nearcache.NewKeyed[K](cache)
+	testutil.Check(b, err)
+	return client, keyed
+}
+
+// measureHits reads the keys until L1 holds them all, and then measures the reads. It fails after a miss.
+func measureHits[K any](b *testing.B, client *nearcache.Client, key func(int) K, read func(K) error) {
+	misses := func() (n uint64) {
+		for _, cache := range client.Stats().Caches {
+			n += cache.LocalMisses
+		}
+		return n
+	}
+	keys := keysOf(key, hotKeys)
+	testutil.Eventually(b, "every read is a hit", func() bool {
+		testutil.Check(b, client.Fence(b.Context()))
+		before := misses()
+		for _, key := range keys {
+			testutil.Check(b, read(key))
+		}
+		return misses() == before
+	})
+
+	before := misses()
+	b.ReportAllocs()
+	for i := 0; b.Loop(); i++ {
+		if err := read(keys[i%hotKeys]); err != nil {
+			b.Fatal(err)
+		}
+	}
+	if n := misses() - before; n > 0 {
+		b.Fatalf("%d reads were misses", n)
+	}
+}
+
+func BenchmarkGet(b *testing.B) {
+	ctx := b.Context()
+	client, cache := benchCache(b)
+	measureHits(b, client, stringKey, func(key string) error {
+		_, err := cache.Get(ctx, key)
+		return err
+	})
+}
+
+func BenchmarkGetFunc(b *testing.B) {
+	ctx := b.Context()
+	client, cache := benchCache(b)
+	measureHits(b, client, stringKey, func(key string) error {
+		_, err := cache.GetFunc(ctx, key, loadBenchItem[string])
+		return err
+	})
+}
+
+func BenchmarkGetItem(b *testing.B) {
+	ctx := b.Context()
+	client, cache := benchCache(b)
+	measureHits(b, client, stringKey, func(key string) error {
+		_, err := cache.GetItem(ctx, key)
+		return err
+	})
+}
+
+func BenchmarkTaggedGet(b *testing.B) {
+	ctx, client, tags := b.Context(), benchClient(b), []string{"all"}
+	cache, err := nearcache.NewTagged(client, benchConfig, func(string) []string { return tags })
+	testutil.Check(b, err)
+	measureHits(b, client, stringKey, func(key string) error {
+		_, err := cache.Get(ctx, key)
+		return err
+	})
+}
+
+func BenchmarkKeyedGet(b *testing.B) {
+	b.Run("int64", keyedGet(numberKey))
+	b.Run("named", keyedGet(func(i int) benchName { return benchName(stringKey(i)) }))
+	b.Run("struct", keyedGet(structKey))
+	b.Run("escaped", keyedGet(func(i int) benchKey { return benchKey{strings.Repeat("some/path:to", 30), int64(i)} }))
+}
+
+func keyedGet[K comparable](key func(int) K) func(*testing.B) {
+	return func(b *testing.B) {
+		ctx := b.Context()
+		client, cache := benchKeyed[K](b)
+		measureHits(b, client, key, func(key K) error {
+			_, err := cache.Get(ctx, key)
+			return err
+		})
+	}
+}
+
+func BenchmarkKeyedGetFunc(b *testing.B) {
+	ctx := b.Context()
+	client, cache := benchKeyed[benchKey](b)
+	measureHits(b, client, structKey, func(key benchKey) error {
+		_, err := cache.GetFunc(ctx, key, loadBenchItem[benchKey])
+		return err
+	})
+}
+
+// batchOf returns batches that overlap, so that they have about as many keys as the other benchmarks.
+func batchOf[K any](key func(int) K) func(int) []K {
+	return func(i int) []K { return keysOf(key, i+batchKeys)[i:] }
+}
+
+func BenchmarkGetMany(b *testing.B) {
+	ctx := b.Context()
+	client, cache := benchCache(b)
+	measureHits(b, client, batchOf(stringKey), func(keys []string) error {
+		_, err := cache.GetMany(ctx, keys)
+		return err
+	})
+}
+
+func BenchmarkKeyedGetMany(b *testing.B) {
+	b.Run("int64", keyedGetMany(numberKey))
+	b.Run("struct", keyedGetMany(structKey))
+}
+
+func keyedGetMany[K comparable](key func(int) K) func(*testing.B) {
+	return func(b *testing.B) {
+		ctx := b.Context()
+		client, cache := benchKeyed[K](b)
+		measureHits(b, client, batchOf(key), func(keys []K) error {
+			_, err := cache.GetMany(ctx, keys)
+			return err
+		})
+	}
+}
+
+// BenchmarkDoCache measures the drop-in rueidis client. The difference between its parts is rueidis's command builder.
+func BenchmarkDoCache(b *testing.B) {
+	b.Run("built", func(b *testing.B) {
+		ctx := b.Context()
+		client, rdb := benchRueidis(b)
+		measureHits(b, client, redisKey, func(key string) error {
+			return rdb.DoCache(ctx, rdb.B().Get().Key(key).Cache(), time.Hour).Error()
+		})
+	})
+	b.Run("pinned", func(b *testing.B) {
+		ctx := b.Context()
+		client, rdb := benchRueidis(b)
+		pinned := func(i int) rueidis.Cacheable { return rdb.B().Get().Key(redisKey(i)).Cache().Pin() }
+		measureHits(b, client, pinned, func(command rueidis.Cacheable) error {
+			return rdb.DoCache(ctx, command, time.Hour).Error()
+		})
+	})
+}
+
+func benchRueidis(b *testing.B) (*nearcache.Client, rueidis.Client) {
+	client := benchClient(b)
+	rdb, err := client.Rueidis()
+	testutil.Check(b, err)
+	for _, key := range keysOf(redisKey, hotKeys) {
+		testutil.Check(b, rdb.Do(b.Context(), rdb.B().Set().Key(key).Value(strings.Repeat("v", 100)).Build()).Error())
+	}
+	return client, rdb
+}
