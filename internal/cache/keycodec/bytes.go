@@ -34,15 +34,18 @@ func isNullableUUID(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct && t.ConvertibleTo(reflect.TypeFor[nullableUUID]())
 }
 
-func formatUUID(v reflect.Value) (string, error) {
+func appendUUID(to []byte, v reflect.Value) ([]byte, error) {
 	switch id := (nullableUUID{[16]byte(v.Field(0).Bytes()), v.Field(1).Bool()}); {
 	case id.Valid:
-		digits := hex.EncodeToString(id.Bytes[:])
-		return digits[:8] + "-" + digits[8:12] + "-" + digits[12:16] + "-" + digits[16:20] + "-" + digits[20:], nil
+		for _, group := range [][]byte{id.Bytes[:4], id.Bytes[4:6], id.Bytes[6:8], id.Bytes[8:10]} {
+			to = hex.AppendEncode(to, group)
+			to = append(to, '-')
+		}
+		return hex.AppendEncode(to, id.Bytes[10:]), nil
 	case id == nullableUUID{}:
-		return nullUUID, nil
+		return append(to, nullUUID...), nil
 	}
-	return "", errors.New("the UUID has bytes but is not Valid: set Valid, or use the zero value for NULL")
+	return nil, errors.New("the UUID has bytes but is not Valid: set Valid, or use the zero value for NULL")
 }
 
 // parseUUID accepts hyphens anywhere. Parse then rejects every text but the canonical one.

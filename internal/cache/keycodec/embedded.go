@@ -4,24 +4,16 @@ import (
 	"encoding"
 	"reflect"
 	"runtime"
-	"sync"
 )
 
 var (
 	textMarshaler   = reflect.TypeFor[encoding.TextMarshaler]()
 	textUnmarshaler = reflect.TypeFor[encoding.TextUnmarshaler]()
-
-	textTypes sync.Map // reflect.Type to bool
 )
 
 // isText reports whether MarshalText and UnmarshalText encode a whole key of the type.
 func isText(t reflect.Type) bool {
-	if known, ok := textTypes.Load(t); ok {
-		return known.(bool)
-	}
-	is := t.Implements(textMarshaler) && reflect.PointerTo(t).Implements(textUnmarshaler) && !dropsFields(t)
-	textTypes.Store(t, is)
-	return is
+	return t.Implements(textMarshaler) && reflect.PointerTo(t).Implements(textUnmarshaler) && !dropsFields(t)
 }
 
 // dropsFields reports whether a type inherits MarshalText from an embedded field, and has other fields that this method cannot see.

@@ -38,7 +38,7 @@ func CheckType(t reflect.Type, structs bool) error {
 	switch kind := t.Kind(); {
 	case kind == reflect.Pointer || kind == reflect.Interface:
 		return errors.New("it names a place in memory and not an item: use what it points to")
-	case isText(t), kind == reflect.String, kind == reflect.Bool, kind >= reflect.Int && kind <= reflect.Uint64:
+	case layoutOf(t).form == asText, kind == reflect.String, kind == reflect.Bool, kind >= reflect.Int && kind <= reflect.Uint64:
 		return nil
 	case isByteArray(t), isNullableUUID(t):
 		return nil
@@ -77,7 +77,7 @@ func parseFields(v reflect.Value, text string) error {
 
 func parsePart(v reflect.Value, text string) error {
 	switch {
-	case isText(v.Type()):
+	case layoutOf(v.Type()).form == asText:
 		return v.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(text))
 	case v.Kind() == reflect.String:
 		v.SetString(text)
