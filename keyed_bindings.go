@@ -62,10 +62,14 @@ func bindItems[K comparable, V any](c *keyedCalls[K, V], cache Items[V]) {
 		}
 		return cache.Get(ctx, text, options...)
 	}
+	own, _ := unlessWrapper(cache).(ownCache[V])
 	c.getMany = func(ctx context.Context, keys []K, options []ReadOption) (map[K]V, error) {
 		texts, err := keycodec.FormatAll(keys)
 		if err != nil {
 			return nil, err
+		}
+		if own != nil {
+			return manyByKey(ctx, own, keys, texts, options)
 		}
 		found, err := cache.GetMany(ctx, texts, options...)
 		items := make(map[K]V, len(found))
