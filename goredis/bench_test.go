@@ -15,13 +15,21 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
-// BenchmarkGet measures a hit. The file stands alone, so a copy also runs in an older commit:
+// These benchmarks measure hits. The file stands alone, so a copy also runs in an older commit:
 //
 //	go test -run none -bench . bench_test.go
-func BenchmarkGet(b *testing.B) {
+
+const (
+	hotKeys   = 256 // a power of two, so that picking a key is cheap
+	batchKeys = 20
+)
+
+// measureHits reads the keys until L1 holds them all, and then measures the reads. It fails after a miss.
+// Each read gets batchKeys keys, and may use fewer.
+func measureHits(b *testing.B, read func(ctx context.Context, rdb *redis.Client, keys []string) error) {
 	ctx := b.Context()
 	rdb, client := benchClients(b)
-	var keys [256]string
+	keys := make([]string, hotKeys+batchKeys)
 	for i := range keys {
 		keys[i] = "bench:" + strconv.Itoa(1_000_000+i)
 		testutil.Check(b, rdb.Set(ctx, keys[i], strings.Repeat("v", 100), 0).Err())
@@ -30,8 +38,8 @@ func BenchmarkGet(b *testing.B) {
 	testutil.Eventually(b, "every read is a hit", func() bool {
 		testutil.Check(b, client.Fence(ctx))
 		before := misses()
-		for _, key := range keys {
-			testutil.Check(b, rdb.Get(ctx, key).Err())
+		for i := range hotKeys {
+			testutil.Check(b, read(ctx, rdb, keys[i:][:batchKeys]))
 		}
 		return misses() == before
 	})
@@ -39,13 +47,25 @@ func BenchmarkGet(b *testing.B) {
 	before := misses()
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
-		if err := rdb.Get(ctx, keys[i%len(keys)]).Err(); err != nil {
+		if err := read(ctx, rdb, keys[i%hotKeys:][:batchKeys]); err != nil {
 			b.Fatal(err)
 		}
 	}
 	if n := misses() - before; n > 0 {
 		b.Fatalf("%d reads were misses", n)
 	}
+}
+
+func BenchmarkGet(b *testing.B) {
+	measureHits(b, func(ctx context.Context, rdb *redis.Client, keys []string) error {
+		return rdb.Get(ctx, keys[0]).Err()
+	})
+}
+
+func BenchmarkMGet(b *testing.B) {
+	measureHits(b, func(ctx context.Context, rdb *redis.Client, keys []string) error {
+		return rdb.MGet(ctx, keys...).Err()
+	})
 }
 
 // BenchmarkGetFloor measures what go-redis itself spends on a Get that a hook answers.
