@@ -39,6 +39,11 @@ func manyByKey[K comparable, V any](
 	found, err := readByPosition(ctx, core, texts, options)
 	items := make(map[K]V, found.count)
 	for i, key := range keys {
+		if clone != nil {
+			if _, repeated := items[key]; repeated {
+				continue
+			}
+		}
 		var shared V
 		switch item, exists := found.at(i); {
 		case !exists:

@@ -68,6 +68,26 @@ func TestKeyedGetManyGivesEachKeyItsItem(t *testing.T) {
 	}
 }
 
+func TestKeyedGetManyClonesARepeatedKeyOnce(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		clones := 0
+		config := nearcache.Config[string]{Load: Always("v"), Clone: func(value string) string {
+			clones++
+			return value
+		}}
+		client := Open(t, OptionsFor(StartMemory(t)))
+		items := keyedOn[int](t, NewCache(t, client, config))
+		for _, from := range []string{"the loader", "Redis", "L1"} {
+			clones = 0
+			got, err := items.GetMany(t.Context(), slices.Repeat([]int{1, 2}, 10))
+			if len(got) != 2 || err != nil || clones != 2 {
+				t.Errorf("from %s: got %v, %v after %d clones; want two items and two clones", from, got, err, clones)
+			}
+			Fence(t, client)
+		}
+	})
+}
+
 // A stub replaces one method of a Cache.
 type stub struct{ *nearcache.Cache[string] }
 
