@@ -7,7 +7,6 @@ import (
 	"runtime"
 	"runtime/debug"
 	"slices"
-	"sync"
 	"syscall"
 	"time"
 
@@ -101,22 +100,16 @@ func rateFor(ctx context.Context, share float64, node shopNode, work hashes) (in
 // latency count from when it was due. The latency of a failed or late request is requestTimeout.
 func sendEvenly(node shopNode, requests []shopRequest, work hashes, period time.Duration) measure.Samples {
 	latencies := make(measure.Samples, len(requests))
-	parent, began := afterMiddleware(), time.Now()
-	var group sync.WaitGroup
-	for i := range requests {
-		due := began.Add(period * time.Duration(i) / time.Duration(len(requests)))
-		time.Sleep(time.Until(due))
-		group.Go(func() {
-			ctx, cancel := context.WithDeadline(parent, due.Add(requestTimeout))
-			defer cancel()
-			latencies[i] = requestTimeout
-			if ctx.Err() == nil && requests[i].read(ctx, node) == nil {
-				work.compute()
-				latencies[i] = min(time.Since(due), requestTimeout)
-			}
-		})
-	}
-	group.Wait()
+	parent := afterMiddleware()
+	pace{period: period, burst: 1, sleep: time.Sleep}.send(len(requests), func(i int, due time.Time) {
+		ctx, cancel := context.WithDeadline(parent, due.Add(requestTimeout))
+		defer cancel()
+		latencies[i] = requestTimeout
+		if ctx.Err() == nil && requests[i].read(ctx, node) == nil {
+			work.compute()
+			latencies[i] = min(time.Since(due), requestTimeout)
+		}
+	})
 	return latencies
 }
 
