@@ -185,9 +185,12 @@ func (r *shopRequest) write(ctx context.Context, node shopNode) error {
 }
 
 // afterMiddleware returns a context as a handler gets it, with values and a sampled span.
-func afterMiddleware() context.Context {
+func afterMiddleware() context.Context { return handlerContext(trace.FlagsSampled) }
+
+// handlerContext returns a context with values, and with a span that has these flags.
+func handlerContext(flags trace.TraceFlags) context.Context {
 	type key int
-	span := trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}, TraceFlags: trace.FlagsSampled}
+	span := trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}, TraceFlags: flags}
 	ctx := trace.ContextWithSpanContext(context.Background(), trace.NewSpanContext(span))
 	for i := range contextValues {
 		ctx = context.WithValue(ctx, key(i), fmt.Sprint("value ", i))

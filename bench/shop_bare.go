@@ -6,7 +6,7 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// A bareShop is the shop on the bare protocol: see bareFleet. It runs only steady rounds.
+// A bareShop is the shop on the bare protocol: see bareFleet. It runs no cold start.
 type bareShop struct {
 	redis      rueidis.Client
 	userCache  *bareCache[shopUser]

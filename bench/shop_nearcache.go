@@ -12,8 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache"
 )
 
-// A nearShop has the settings of docs/guide.md, except for RemoteTimeout. It records all spans and metrics, and exports
-// them nowhere.
+// A nearShop has the settings of docs/guide.md, except for RemoteTimeout. It records the sampled spans and all
+// metrics, and exports them nowhere.
 type nearShop struct {
 	tracers    *sdktrace.TracerProvider
 	client     *nearcache.Client
@@ -22,7 +22,8 @@ type nearShop struct {
 }
 
 func openNearShop(ctx context.Context, s *shop) (shopNode, error) {
-	tracers := sdktrace.NewTracerProvider(sdktrace.WithBatcher(tracetest.NewNoopExporter()))
+	exporter := tracetest.NewNoopExporter()
+	tracers := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithSampler(s.sampler))
 	client, err := nearcache.Open(ctx, nearcache.Options{
 		Redis:          s.redis(),
 		Prefixes:       []string{userPrefix, ordersPrefix},

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -42,6 +43,7 @@ type shop struct {
 	server  *redistest.Server
 	network network
 	db      shopDatabase
+	sampler sdktrace.Sampler // of nearcache's traces; nil is the SDK's default
 
 	nodes    []shopNode
 	requests []shopRequest // of the steady rounds
@@ -95,20 +97,33 @@ func (r shopResult) asTurn() turnResult {
 	return turnResult{Rate: r.rate(), Commits: r.Writes, Commands: r.Commands, Activity: r.Activity}
 }
 
-// serveShop runs the turns of one library.
-func serveShop(ctx context.Context, id string) error {
+// openShop starts the Redis of a library. The shop has no nodes yet.
+func openShop(ctx context.Context, id string) (*shop, error) {
 	i := slices.IndexFunc(shopLibraries, func(l shopLibrary) bool { return l.id == id })
 	if i < 0 {
-		return fmt.Errorf("%s: there is no library %q", shopVariable, id)
+		return nil, fmt.Errorf("the shop has no library %q", id)
 	}
 	server, err := redistest.Run(ctx, redistest.Config{})
 	if err != nil {
+		return nil, err
+	}
+	s := &shop{library: shopLibraries[i], server: server}
+	s.network.delay.Store(int64(shopRoundTrip))
+	return s, nil
+}
+
+func (s *shop) close() {
+	s.closeNodes()
+	_ = s.server.Close()
+}
+
+// serveShop runs the turns of one library.
+func serveShop(ctx context.Context, id string) error {
+	s, err := openShop(ctx, id)
+	if err != nil {
 		return err
 	}
-	defer server.Close()
-	s := &shop{library: shopLibraries[i], server: server}
-	defer s.closeNodes()
-	s.network.delay.Store(int64(shopRoundTrip))
+	defer s.close()
 	return serveRounds(func(turn shopTurn) (shopResult, error) {
 		switch {
 		case turn.Rate > 0, turn.CPU > 0:
