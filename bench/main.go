@@ -41,6 +41,7 @@ func figures(measure measurement[[]row]) measurement[report] {
 }
 
 var suites = []suite{
+	{rateSuite, serviceAtFixedRate},
 	{"writes", structWrites},
 	{"strings", stringWrites},
 	{"service", guideService},
@@ -87,6 +88,8 @@ func main() {
 	switch cell := os.Getenv(cellVariable); {
 	case cell != "":
 		err = serveFleet(ctx, cell)
+	case os.Getenv(rateVariable) != "":
+		err = serveRate(ctx, os.Getenv(rateVariable))
 	case os.Getenv(busVariable) != "":
 		err = serveBus(ctx)
 	case os.Getenv(writesVariable) != "" || os.Getenv(readsVariable) != "" || os.Getenv(shopVariable) != "":

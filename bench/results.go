@@ -19,10 +19,17 @@ Client and server share one machine. × is a ratio of times unless the row says 
 A *floor* is the measured minimum cost of any client-side cache.
 *go-redis/cache* is a separate library, not the cache that is built into go-redis.
 
+The suite [rate](#rate) shows what a service pays for requests that arrive at a given rate.
+The suites writes and strings, and the steady part of service, run a *closed loop*: each worker sends its next request when the last has ended, and its handler does nothing.
+A closed loop's rate is the number of workers divided by their mean latency, which for a near cache is mostly the wait for reloads. A faster cache also gets more writes.
+
 The [*bare protocol*](README.md#the-bare-protocol) sends the least that a near cache on Redis can: a commit takes one DEL, one lease, one store, and one GET on each other node.
 No real cache reaches that row. Its nodes share memory, so they get every invalidation for free, and never have to ask whether a load has ended.
 It also encodes nothing, sends no values, tracks no TTL, limits no memory and survives no fault.
 `
+
+// notMeasured is the section of a suite that has never run.
+const notMeasured = "Not measured yet."
 
 // results are the sections of the results page, by suite.
 type results map[string]string
@@ -43,7 +50,7 @@ func readResults() (results, error) {
 func (r results) write() error {
 	page := []string{resultsIntro}
 	for _, s := range suites {
-		page = append(page, fmt.Sprintf("## %s\n\n%s\n", s.name, cmp.Or(r[s.name], "Not measured yet.")))
+		page = append(page, fmt.Sprintf("## %s\n\n%s\n", s.name, cmp.Or(r[s.name], notMeasured)))
 	}
 	return os.WriteFile(resultsFile, []byte(strings.Join(page, "\n")), 0o644)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-var profilesFlag = flag.String("profiles", "", "bus, service: a directory for the CPU profile of each round")
+var profilesFlag = flag.String("profiles", "", "bus, rate, service: a directory for the CPU profile of each round")
 
 // A steadyScenario is a share of writes, and nearcache's targets.
 type steadyScenario struct {

@@ -30,6 +30,10 @@ func (s spread) asRate() string {
 	return fmt.Sprintf("%s (%s–%s)", measure.Grouped(s.median), measure.Grouped(s.low), measure.Grouped(s.high))
 }
 
+func (s spread) asNumber(decimals int) string {
+	return fmt.Sprintf("%.*f (%.*f–%.*f)", decimals, s.median, decimals, s.low, decimals, s.high)
+}
+
 func (s spread) asRatio() string { return fmt.Sprintf("%.2f× (%.2f–%.2f)", s.median, s.low, s.high) }
 
 func (s spread) asShare() string {
