@@ -3,13 +3,13 @@ package main
 import (
 	"errors"
 	"fmt"
-	"math"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
 
@@ -50,18 +50,21 @@ type quoter struct {
 	err     error
 }
 
+// noFigure stands for the figures of a suite that has never run, so that the other suites can update their excerpts.
+const noFigure = "unmeasured"
+
 func (q *quoter) cell(suite, tableName, rowName, column string) string {
+	if q.results[suite] == notMeasured {
+		return noFigure
+	}
 	text, err := q.results.cell(suite, tableName, rowName, column)
 	q.err = errors.Join(q.err, err)
 	q.suites = append(q.suites, suite)
 	return text
 }
 
-// These patterns find the parts of the line with which run begins a suite's section.
-var (
-	machinePattern = regexp.MustCompile(`^Measured on .*?: (.*), go\d`)
-	roundsPattern  = regexp.MustCompile(`^Measured on .*, (\d+) rounds\.`)
-)
+// machinePattern finds the machine in the line with which run begins a suite's section.
+var machinePattern = regexp.MustCompile(`^Measured on .*?: (.*), go\d`)
 
 // find returns the groups of a pattern. They are empty after an error.
 func (q *quoter) find(pattern *regexp.Regexp, text string) []string {
@@ -82,6 +85,9 @@ func (q *quoter) provenance() string {
 			machines = append(machines, machine)
 		}
 	}
+	if len(machines) == 0 {
+		return notMeasured + "\n"
+	}
 	return fmt.Sprintf("Measured on %s.\n", strings.Join(machines, ", and on "))
 }
 
@@ -97,41 +103,54 @@ func (q *quoter) number(figure string) float64 {
 	return n
 }
 
-var spreadPattern = regexp.MustCompile(`^([\d,]+) \(([\d,]+)–([\d,]+)\)$`)
+// stalenessAndSpeed quotes the service at a fixed rate, the stale reads, and the time of a hit.
+func (q *quoter) stalenessAndSpeed() string {
+	return q.fixedRate().markdown() + "\n" + q.staleReads() + q.hit()
+}
 
-// thousands returns a figure of spread.asRate in thousands.
-func (q *quoter) thousands(figure string) string {
-	parts := q.find(spreadPattern, figure)
-	part := func(i int) float64 { return math.Round(q.number(parts[i]) / 1000) }
-	return spread{median: part(0), low: part(1), high: part(2)}.asRate()
+// fixedRate quotes the medians of the suite rate, and the quartiles of its first column.
+func (q *quoter) fixedRate() table {
+	t := table{append([]string{"library, writes"}, rateTitles()...)}
+	for _, s := range rateScenarios {
+		for _, name := range []string{nearName, asideName, plainName} {
+			cell := func(column string) string { return q.cell(rateSuite, s.String(), name, column) }
+			label := name + ", " + strings.TrimSuffix(s.String(), " writes")
+			if shortfall := cell(shortfallColumn); shortfall != noShortfall && shortfall != noFigure {
+				label += fmt.Sprintf(" (**%s**)", shortfall)
+			}
+			cells := []string{label, cell(rateColumns[0].title)}
+			for _, column := range rateColumns[1:] {
+				middle, _, _ := strings.Cut(cell(column.title), " ")
+				cells = append(cells, middle)
+			}
+			t = append(t, cells)
+		}
+	}
+	return t
 }
 
 var quotedStrategies = []string{nearName, asideName, plainName, "jetcache-go", "go-redis/cache"}
 
-// stalenessAndSpeed quotes the suite writes for its lowest and its highest share of writes, and the time of a hit.
-func (q *quoter) stalenessAndSpeed() string {
-	t := table{{"library"}}
+// staleReads quotes the suite writes for its lowest and its highest share of writes.
+func (q *quoter) staleReads() string {
 	scenarios := []string{"0.1 % writes", "10 % writes"}
-	for _, s := range scenarios {
-		t[0] = append(t[0], s+": thousand reads/s", "stale reads")
-	}
-	for _, name := range quotedStrategies {
-		cells := []string{name}
-		for _, s := range scenarios {
-			rate := q.thousands(q.cell("writes", s, name, "reads/s"))
-			cells = append(cells, rate, q.cell("writes", s, name, "stale reads"))
-		}
-		t = append(t, cells)
-	}
-	const format = "\nThe libraries take %s turns each. A rate is the median of its turns, with the quartiles in brackets.\n" +
-		"**nearcache's stale reads lie within its bound of %v s**: the stalest came %.1f ms after the deletion.\n" +
-		"A hit with a string key and no tags allocates nothing, and takes %.0f ns.\n" +
-		"That is %s the time that the in-process cache otter takes for an entry with a TTL.\n"
-	rounds := q.find(roundsPattern, q.results["writes"])[0]
-	hit := q.number(q.result("hit", nearName))
-	againstOtter := q.result("hit", "hit, against otter's GetIfPresent with TTL")
+	shares := lists.Map(quotedStrategies, func(name string) string {
+		rare := q.cell("writes", scenarios[0], name, "stale reads")
+		frequent := q.cell("writes", scenarios[1], name, "stale reads")
+		return fmt.Sprintf("%s %s and %s", name, strings.TrimSuffix(rare, " %"), frequent)
+	})
+	const format = "Stale reads in [another workload](bench/RESULTS.md#writes), with %s and %s: %s.\n" +
+		"**nearcache's stale reads lie within its bound of %v s**: the stalest came %.1f ms after the deletion.\n"
 	stalestMillis := 1000 * q.stalest(scenarios).Seconds()
-	return t.markdown() + fmt.Sprintf(format, rounds, defaultBound.Seconds(), stalestMillis, hit, againstOtter)
+	return fmt.Sprintf(format, strings.TrimSuffix(scenarios[0], " % writes"), scenarios[1], strings.Join(shares, ", "),
+		defaultBound.Seconds(), stalestMillis)
+}
+
+func (q *quoter) hit() string {
+	const format = "An untagged hit with a string key allocates nothing, and takes %.0f ns: " +
+		"%s the time of in-process otter with a TTL.\n"
+	againstOtter := q.result("hit", "hit, against otter's GetIfPresent with TTL")
+	return fmt.Sprintf(format, q.number(q.result("hit", nearName)), againstOtter)
 }
 
 const defaultBound = time.Second // of MaxStaleness
