@@ -61,6 +61,7 @@ var suites = []suite{
 	{"gc", figures(smallEntries)},
 	{"shapes", figures(shapes)},
 	{"json", figures(codecs)},
+	{decodingSuite, figures(decoding)},
 	{"wrap", figures(wraps)},
 	{"goredis", figures(goRedises)},
 	{"dropin", figures(dropIns)},

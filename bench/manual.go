@@ -21,6 +21,7 @@ var excerpts = []struct {
 	{"../README.md", "staleness and speed", (*quoter).stalenessAndSpeed},
 	{"../docs/adopting.md", "build", (*quoter).build},
 	{"../docs/modes.md", "scale", (*quoter).scale},
+	{"../docs/values.md", "decoding", (*quoter).decoding},
 }
 
 // updateManual rewrites all excerpts from the results page, whichever suites have just run.
@@ -194,4 +195,10 @@ func (q *quoter) scale() string {
 		t = append(t, cells)
 	}
 	return t.markdown()
+}
+
+// decoding quotes what the newest Go does to the time of decoding.
+func (q *quoter) decoding() string {
+	const format = "Decoding a struct from 2 KB of JSON takes [%s the time](../bench/RESULTS.md#decoding) with %s.\n"
+	return fmt.Sprintf(format, q.result(decodingSuite, decodingRatioRow), q.result(decodingSuite, decodingVersionsRow))
 }
