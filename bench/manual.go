@@ -140,7 +140,7 @@ func (q *quoter) staleReads() string {
 		frequent := q.cell("writes", scenarios[1], name, "stale reads")
 		return fmt.Sprintf("%s %s and %s", name, strings.TrimSuffix(rare, " %"), frequent)
 	})
-	const format = "Stale reads in [another workload](bench/RESULTS.md#writes), with %s and %s: %s.\n" +
+	const format = "Stale reads at [full load on a local Redis](bench/RESULTS.md#writes), with %s and %s: %s.\n" +
 		"**nearcache's stale reads lie within its bound of %v s**: the stalest came %.1f ms after the deletion.\n"
 	stalestMillis := 1000 * q.stalest(scenarios).Seconds()
 	return fmt.Sprintf(format, strings.TrimSuffix(scenarios[0], " % writes"), scenarios[1], strings.Join(shares, ", "),
@@ -149,7 +149,7 @@ func (q *quoter) staleReads() string {
 
 func (q *quoter) hit() string {
 	const format = "An untagged hit with a string key allocates nothing, and takes %.0f ns: " +
-		"%s the time of in-process otter with a TTL.\n"
+		"%s the time of the in-process cache otter.\n"
 	againstOtter := q.result("hit", "hit, against otter's GetIfPresent with TTL")
 	return fmt.Sprintf(format, q.number(q.result("hit", nearName)), againstOtter)
 }
