@@ -149,7 +149,7 @@ func (q *quoter) staleReads() string {
 
 func (q *quoter) hit() string {
 	const format = "An untagged hit with a string key allocates nothing, and takes %.0f ns: " +
-		"%s the time of the in-process cache otter.\n"
+		"%s the time of in-process otter with TTLs.\n"
 	againstOtter := q.result("hit", "hit, against otter's GetIfPresent with TTL")
 	return fmt.Sprintf(format, q.number(q.result("hit", nearName)), againstOtter)
 }
