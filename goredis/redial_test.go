@@ -92,7 +92,8 @@ func (p *namedPair) wantHits(value string) {
 
 // demote opens the client, fills L1, and returns when the node has noticed the old server's demotion.
 func (p *namedPair) demote(options nearcache.Options) {
-	p.open(redis.Options{}, options)
+	const backoff = 21 * time.Millisecond // go-redis's default is random, and so would be the number of dials
+	p.open(redis.Options{MinRetryBackoff: backoff, MaxRetryBackoff: backoff}, options)
 	p.wantHits("old")
 	p.old.SetDemoted(true)
 	for p.client.Health().Ready {
