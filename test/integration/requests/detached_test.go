@@ -26,6 +26,10 @@ var backgroundLoads = map[string]nearcache.Config[string]{
 	"Shadow":               {Shadow: nearcache.Shadow{SampleRate: 1, MaxPerSecond: 1}},
 }
 
+// hitsUntilHot is how many hits, a microsecond apart, make any key hot. One hit in 64 is sampled, by a hash of its time
+// and of the key's hash, which has a random seed. At that pace, a few keys need more than 1,000 hits.
+const hitsUntilHot = 2000
+
 // causeBackgroundLoad reads an item that Redis holds, until it is due, hot or sampled. It calls ready before the last
 // reads, which the next load follows.
 func causeBackgroundLoad(t *testing.T, server *Memory, config nearcache.Config[string], read, ready func()) {
@@ -35,7 +39,7 @@ func causeBackgroundLoad(t *testing.T, server *Memory, config nearcache.Config[s
 	}
 	ready()
 	if read(); config.RefreshInvalidated > 0 {
-		for range 1000 {
+		for range hitsUntilHot {
 			read()
 			time.Sleep(time.Microsecond)
 		}
