@@ -209,9 +209,32 @@ func checkMonotonic(h *history, r *read) string {
 		if afterOutage && slices.ContainsFunc(h.origins(earlier), unacknowledged) {
 			return false
 		}
+		if slices.ContainsFunc(h.origins(earlier), func(w *write) bool { return h.builtBeforeAnnouncement(r, w) }) {
+			return false
+		}
 		outdates := !h.redis && earlier.bound == fresh && earlier.stores() && earlier.err == nil // its answer evicts the entry in L1
 		hasOwnBound := earlier.strict() && earlier.bypassed == 0 && earlier.within == nil && earlier.err == nil
 		return counts(earlier) || outdates || hasOwnBound || earlier.reader() == mirrorReader && earlier.strict() && earlier.err == nil
+	})
+}
+
+// builtBeforeAnnouncement reports whether another node may have built the answer of a read from an input that w had
+// already changed. Under RequireBus, a loader's read need not see a write until that is announced. Redis then holds
+// the old result until the result's own invalidation, and the order of reads is only that of Redis's writes.
+func (h *history) builtBeforeAnnouncement(r *read, w *write) bool {
+	if !h.requiresBus() || !h.redis || !h.nested || r.item.cache != 1 {
+		return false
+	}
+	i := slices.IndexFunc(w.writes, func(input *write) bool { return input.item == item{0, r.item.key} })
+	if i < 0 {
+		return false // w is the initial state
+	}
+	input := w.writes[i]
+	return slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
+		answers := l == h.loadOf(r) || !r.found && !l.rows[r.item].exists && l.ended.before(r.ended)
+		overlapsInput := l.began.before(input.delivered) && input.changed.before(l.ended)
+		keepsLease := l.ended.before(w.acked)
+		return l.node != r.node && answers && overlapsInput && keepsLease
 	})
 }
 
