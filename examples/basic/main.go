@@ -29,17 +29,18 @@ func loadUser(_ context.Context, id string) (user, error) {
 }
 
 func main() {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-
+	ctx := context.Background()
 	options, err := nearcache.ParseURL(redisURL())
 	check(err)
 	options.Prefixes = []string{"basic:"} // Redis sends invalidations for these keys
 	client, err := nearcache.Open(ctx, options)
 	check(err)
-	defer client.Close(ctx)
+	defer closeClient(client)
 
-	users, err := nearcache.New(client, nearcache.Config[user]{Name: "users", Prefix: "basic:user:", Load: loadUser})
+	users, err := nearcache.New(client, nearcache.Config[user]{
+		Name: "users", Prefix: "basic:user:", Load: loadUser,
+		Version: nearcache.VersionOf[user](), // a release with other fields loads its own values
+	})
 	check(err)
 
 	readUntilHit(ctx, users, "42")
@@ -63,6 +64,13 @@ func readUntilHit(ctx context.Context, users *nearcache.Cache[user], id string) 
 		}
 		last = item.Source
 	}
+}
+
+// closeClient has its own deadline, because Close waits until Redis has accepted the last invalidations.
+func closeClient(client *nearcache.Client) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	check(client.Close(ctx))
 }
 
 func redisURL() string {

@@ -31,6 +31,7 @@ func main() {
 	otel.GetTracerProvider().(*sdktrace.TracerProvider).RegisterSpanProcessor(sdktrace.NewSimpleSpanProcessor(recorded))
 
 	// README: reloader
+	cancel() // a service outlives the context of its start-up
 
 	// The reloader subscribes in the background, so it may miss the first messages.
 	version.Store(1)
@@ -42,7 +43,9 @@ func main() {
 			break
 		}
 	}
-	check(bus.Close(ctx))
+	closeCtx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	check(bus.Close(closeCtx))
 }
 
 func linksToPublisher(spans tracetest.SpanStubs) bool {
