@@ -1,7 +1,7 @@
 // Package source makes the commit of a change its announcement: a database tells the caches what its transactions have changed.
 //
-// A node that changes the source and then calls Delete has a gap between the two. It may crash there. And writers that know nothing of the cache,
-// such as psql, a migration or another team's service, never call Delete at all. An [Outbox] closes the gap. The keys of what a transaction changes
+// A node that changes the source and then calls Invalidate has a gap between the two. It may crash there. And writers that know nothing of the cache,
+// such as psql, a migration or another team's service, never call it at all. An [Outbox] closes the gap. The keys of what a transaction changes
 // are written to a table of the same database, in the same transaction. A [Relay] on any node takes them from there and invalidates them.
 //
 // # Guarantees
@@ -15,7 +15,7 @@
 //     [github.com/go-nearcache/nearcache/source/postgres] lists.
 //
 // The commit does not wait for the invalidation. Until the relay has delivered it, usually within 50 ms, reads may return the old
-// value. A writer that must read its own change calls Delete after the commit, too.
+// value. A writer that must read its own change calls Invalidate after the commit, too.
 //
 // # Databases
 //

@@ -46,8 +46,8 @@ func openNode(ctx context.Context, name string, transport broadcast.Transport, d
 func (n *node) rename(ctx context.Context, code, name string) (updated time.Time, err error) {
 	n.database.rename(code, name)
 	updated = time.Now()
-	// If Delete fails, other nodes may keep the old row until its TTL ends. So repeat it.
-	return updated, n.airports.Delete(ctx, code)
+	// If Invalidate fails, other nodes may keep the old row until its TTL ends. So repeat it.
+	return updated, n.airports.Invalidate(ctx, code)
 }
 
 func (n *node) close(ctx context.Context) error {

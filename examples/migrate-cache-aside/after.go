@@ -43,5 +43,5 @@ func (c *nearCache) User(ctx context.Context, id string) (user, error) { return 
 
 func (c *nearCache) Save(ctx context.Context, id string, u user) error {
 	c.db.Save(id, u)
-	return c.users.Delete(ctx, id)
+	return c.users.Invalidate(ctx, id)
 }

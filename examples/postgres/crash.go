@@ -16,7 +16,7 @@ const (
 	crashBalance  = "EXAMPLE_CRASH_BALANCE"
 )
 
-// crash has another process change the account. It is killed between its commit and its call of Delete.
+// crash has another process change the account. It is killed between its commit and its call of Invalidate.
 func (d *demo) crash(ctx context.Context) error {
 	program, err := os.Executable()
 	if err != nil {
@@ -59,6 +59,6 @@ func commitAndCrash(ctx context.Context, database string) error {
 	if err := update(ctx, pool, balance, "id = 1"); err != nil {
 		return err
 	}
-	// Here it would call cache.Delete.
+	// Here it would call cache.Invalidate.
 	return syscall.Kill(os.Getpid(), syscall.SIGKILL)
 }

@@ -166,7 +166,7 @@ func (d *demo) write(ctx context.Context) (string, error) {
 			return "", err
 		}
 
-		// A is the only writer here. Where several nodes may write an item at once, Delete it after the update instead: two Sets may
+		// A is the only writer here. Where several nodes may write an item at once, invalidate it after the update instead: two Sets may
 		// reach Redis in another order than their updates reached the database.
 		began := time.Now()
 		if err := a.airports.Set(ctx, airport, record); err != nil {

@@ -89,7 +89,7 @@ func (a *Auth) Check(ctx context.Context, token, permission string) (string, err
 // ErrPending.
 func (a *Auth) Revoke(ctx context.Context, hash string) error {
 	err := a.db.DeleteKey(ctx, hash)
-	return errors.Join(err, a.keys.Delete(ctx, hash)) // a failed write may still have committed
+	return errors.Join(err, a.keys.Invalidate(ctx, hash)) // a failed write may still have committed
 }
 
 // RevokeAll revokes all keys of a user, without knowing their hashes. Repeat it after an error.
@@ -100,4 +100,6 @@ func (a *Auth) RevokeAll(ctx context.Context, user string) error {
 
 // UserChanged must follow each write that creates or deletes a user, or changes the user's permissions. Pass it the
 // context of that write, and call it even if the write has failed.
-func (a *Auth) UserChanged(ctx context.Context, user string) error { return a.users.Delete(ctx, user) }
+func (a *Auth) UserChanged(ctx context.Context, user string) error {
+	return a.users.Invalidate(ctx, user)
+}

@@ -78,7 +78,7 @@ func (r *hotRow) read(t *testing.T, stock *nearcache.Cache[int]) {
 	}
 }
 
-func runHotKey(t *testing.T, open stockOpener, deletes bool) *hotRow {
+func runHotKey(t *testing.T, open stockOpener, invalidates bool) *hotRow {
 	redis := nearcachetest.NewRedis(t)
 	row := new(hotRow)
 	var nodes [hotNodes]*nearcache.Cache[int]
@@ -96,8 +96,8 @@ func runHotKey(t *testing.T, open stockOpener, deletes bool) *hotRow {
 	calls.Go(func() {
 		every(commitInterval, func(stock *nearcache.Cache[int]) {
 			row.commit()
-			if deletes {
-				check(stock.Delete(t.Context(), "42"))
+			if invalidates {
+				check(stock.Invalidate(t.Context(), "42"))
 			}
 		})
 	})
@@ -132,7 +132,7 @@ func TestHotKey(t *testing.T) {
 	usual := func(client *nearcache.Client, load func(context.Context, string) (int, error)) (*nearcache.Cache[int], error) {
 		return nearcache.New(client, nearcache.Config[int]{Name: "stock", Prefix: "stock:", Load: load})
 	}
-	virtualtime.Test(t, func(t *testing.T) { wantFigures(t, "`Delete` after each commit", runHotKey(t, usual, true)) })
+	virtualtime.Test(t, func(t *testing.T) { wantFigures(t, "`Invalidate` after each commit", runHotKey(t, usual, true)) })
 	virtualtime.Test(t, func(t *testing.T) { wantFigures(t, "this recipe", runHotKey(t, newStock, false)) })
 }
 
