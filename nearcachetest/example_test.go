@@ -142,7 +142,7 @@ func ExampleNewClientOn() {
 		nearcachetest.EventuallyCoherent(t, 30*time.Second, "apple", "10", a, b)
 
 		price = "12"
-		if err := a.Delete(t.Context(), "apple"); err != nil {
+		if err := a.Invalidate(t.Context(), "apple"); err != nil {
 			t.Fatal(err)
 		}
 		nearcachetest.EventuallyCoherent(t, 30*time.Second, "apple", "12", a, b)
