@@ -1,7 +1,6 @@
 package valuecodec
 
 import (
-	"cmp"
 	"encoding/json"
 	"math/big"
 	"reflect"
@@ -49,28 +48,11 @@ func (known shapes) of(t reflect.Type) *shape {
 	case reflect.Slice, reflect.Array, reflect.Map:
 		s.element = known.of(s.of.Elem())
 	case reflect.Struct:
-		s.fields = known.fieldsOf(s.of)
-	}
-	return s
-}
-
-// fieldsOf lists the fields that encoding/json fills, with those of embedded structs.
-func (known shapes) fieldsOf(t reflect.Type) (fields []field) {
-	structs := []reflect.Type{t}
-	for i := 0; i < len(structs); i++ {
-		for f := range structs[i].Fields() {
-			tag := f.Tag.Get("json")
-			name, _, _ := strings.Cut(tag, ",")
-			switch embedded := f.Anonymous && pointee(f.Type).Kind() == reflect.Struct; {
-			case tag == "-", !f.IsExported() && !embedded:
-			case !embedded || name != "":
-				fields = append(fields, field{cmp.Or(name, f.Name), known.of(f.Type)})
-			case !slices.Contains(structs, pointee(f.Type)):
-				structs = append(structs, pointee(f.Type))
-			}
+		for _, f := range jsonFieldsOf(s.of) {
+			s.fields = append(s.fields, field{f.name, known.of(f.Type)})
 		}
 	}
-	return fields
+	return s
 }
 
 // field finds a field as encoding/json does: by its exact name, or else regardless of case.
