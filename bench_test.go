@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
-// These benchmarks measure each kind of hit. The file stands alone, so a copy also runs in an older commit:
+// These benchmarks measure each kind of hit, and a fetch. The file stands alone, so a copy runs in an older commit too:
 //
 //	go test -run none -bench . bench_test.go
 
@@ -202,6 +202,25 @@ func keyedGetMany[K comparable](key func(int) K) func(*testing.B) {
 		measureHits(b, client, batchOf(key), func(keys []K) error {
 			_, err := cache.GetMany(ctx, keys)
 			return err
+		})
+	}
+}
+
+// BenchmarkFetch measures misses that Redis answers, for a struct in a cache with a loader and without Config.Version.
+func BenchmarkFetch(b *testing.B) {
+	for _, count := range []int{1, hotKeys} {
+		b.Run("keys="+strconv.Itoa(count), func(b *testing.B) {
+			ctx := b.Context()
+			_, cache := benchCache(b)
+			keys := keysOf(stringKey, count)
+			_, err := cache.GetMany(ctx, keys)
+			testutil.Check(b, err)
+			b.ReportAllocs()
+			for b.Loop() {
+				if _, err := cache.GetMany(ctx, keys, nearcache.BypassL1); err != nil {
+					b.Fatal(err)
+				}
+			}
 		})
 	}
 }
