@@ -43,6 +43,7 @@ type Codec struct {
 
 	decodeLog, failureLog, sizeLog ratelimit.Limit
 	fidelity                       fidelity
+	absence                        absence
 }
 
 // Decode decodes the cache's version of the item from the bytes that Redis holds. A cache without Config.Version first
