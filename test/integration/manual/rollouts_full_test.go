@@ -1,0 +1,27 @@
+//go:build full
+
+package manual_test
+
+import (
+	"strings"
+	"testing"
+)
+
+// TestRollouts follows the manual's steps for changing a running fleet, with the code blocks that those steps use.
+func TestRollouts(t *testing.T) {
+	const folder = "test/integration/manual/testdata/rollouts/"
+	imports, version, _ := strings.Cut(declaration(t, "docs/values.md", "import ("), "\n)\n")
+	blocks := []string{
+		withImports(read(t, folder+"blocks.go"), imports+"\n)\n"),
+		version,
+		declaration(t, "docs/values.md", "// encrypted "),
+		declaration(t, "docs/values.md", "// withFallback "),
+		declaration(t, "docs/values.md", "func openLocalClient("),
+		declaration(t, "docs/removing.md", "func emptyUsers("),
+	}
+	files := map[string]string{"blocks.go": strings.Join(blocks, "\n")}
+	for _, name := range []string{"fleet_test.go", "keys_test.go", "local_test.go", "migration_test.go"} {
+		files[name] = read(t, folder+name)
+	}
+	testPackage(t, files)
+}
