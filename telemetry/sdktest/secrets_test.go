@@ -1,6 +1,7 @@
 package sdktest
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -9,6 +10,10 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/telemetry"
 )
 
 // No span, event, attribute or metric holds a password, whether it is taken or refused, nor the error of a server that repeats it.
@@ -56,5 +61,50 @@ func TestNoSecretInSpansAndMetrics(t *testing.T) {
 		if strings.Contains(text, right) || strings.Contains(text, wrong) {
 			t.Errorf("a password is out: %s", text)
 		}
+	}
+}
+
+// Redis quotes the arguments of a command that its operator has disabled.
+func TestNoValueThatRedisQuotesIsReported(t *testing.T) {
+	for _, disabled := range []string{"SET", "EVAL EVALSHA", "PUBLISH"} {
+		t.Run(disabled, func(t *testing.T) {
+			var config redistest.Config
+			for command := range strings.FieldsSeq(disabled) {
+				config.Settings = append(config.Settings, "rename-command "+command+` ""`)
+			}
+			f := &fleet{sdk: newSDK(t, telemetry.Options{}), t: t, server: redistest.Start(t, config)}
+			var logs harness.Logs
+			const value = "top-secret"
+
+			options := nearcache.Options{
+				Redis: f.server.ClientOption(), Prefixes: []string{"u:"}, Logger: logs.Logger(), RemoteTimeout: harness.Slow,
+				TracerProvider: f.options.TracerProvider, MeterProvider: f.options.MeterProvider, TraceKeys: true,
+			}
+			client, err := nearcache.Open(t.Context(), options)
+			check(t, err)
+			cache, err := nearcache.New(client, nearcache.Config[string]{
+				Name: "users", Prefix: "u:", Load: harness.Always(value),
+			})
+			check(t, err)
+			setErr := cache.Set(t.Context(), "1", value)
+			_, getErr := cache.Get(t.Context(), "2")
+			health := client.Health()
+
+			transport, err := broadcast.NewRedisPubSub(broadcast.RedisOptions{Client: options.Redis})
+			check(t, err)
+			bus, err := broadcast.New(broadcast.Options{Transport: transport, Logger: logs.Logger()})
+			check(t, err)
+			check(t, bus.Enqueue(t.Context(), broadcast.Message{Topic: "t", Payload: []byte(value)}))
+			busErr := bus.Close(t.Context())
+			closeErr := client.Close(t.Context())
+
+			all := fmt.Sprintf("%s\n%+v\n%v", &logs, health, errors.Join(setErr, getErr, busErr, closeErr))
+			for _, span := range f.recorder.Ended() {
+				all += fmt.Sprintf("\n%s %+v %+v %+v", span.Name(), span.Attributes(), span.Events(), span.Status())
+			}
+			if !strings.Contains(logs.String(), "unknown command") || strings.Contains(all, value) {
+				t.Errorf("want the refusal without the value:\n%s", all)
+			}
+		})
 	}
 }

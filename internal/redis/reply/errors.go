@@ -94,7 +94,7 @@ func commandError(err error) (text string, ok bool) {
 	return "", false
 }
 
-// Text returns the error reply that err wraps, without "ERR ". The text is not redacted: pass it to secret.Keeper.Hide
+// Text returns the error reply that err wraps, without "ERR ". The text is not redacted: pass it to secret.Keeper.Clean
 // before any output.
 func Text(err error) (text string, ok bool) {
 	if text, ok = commandError(err); !ok {
@@ -111,6 +111,7 @@ func Classify(err error) Class {
 	if !ok {
 		return None
 	}
+	text = secret.WithoutArguments(text) // a quoted value may look like an error code
 	code, _, _ := strings.Cut(text, " ")
 	class, known := byCode[code]
 	// Redis 6.2 wraps the error of a command in that of its script.

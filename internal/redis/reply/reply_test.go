@@ -31,6 +31,7 @@ func TestClassify(t *testing.T) {
 		"ERR The user executing the script can't run this command":             reply.ScriptDenied,
 		"ERR Error running script: @user_script:1: -READONLY You can't":        reply.ReadOnly,
 		"ERR unknown command 'HELLO', with args beginning with: 'no such key'": reply.UnknownCommand,
+		"ERR unknown command 'SET', with args beginning with: 'k' 'a: -OOM b'": reply.UnknownCommand,
 		"ERR Unknown subcommand 'tracking'":                                    reply.UnknownCommand,
 		"ERR max number of clients reached":                                    reply.MaxClients,
 		"ERR syntax error":                                                     reply.Other,

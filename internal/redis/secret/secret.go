@@ -1,5 +1,6 @@
-// Package secret removes passwords from errors and logs. A server or a proxy that does not know a command repeats its
-// arguments in the error reply, and the arguments of HELLO and AUTH include the password.
+// Package secret removes passwords and cached values from errors and logs. A server or a proxy that does not know a
+// command repeats its arguments in the error reply. The arguments of HELLO and AUTH include the password, and those of
+// SET and PUBLISH include a value.
 package secret
 
 import (
@@ -55,20 +56,20 @@ func (k *Keeper) Watch(option *rueidis.ClientOption) {
 	}
 }
 
-// Redact returns err or, if its text contains a secret, an error with the same text without the secret. That error
-// matches what err matches in errors.Is and errors.As, so a password that is an ordinary word changes no behavior. It
-// wraps nothing, so code that prints a chain of errors does not reach the secret.
+// Redact returns err or, if Clean changes its text, an error with the clean text. That error matches what err matches
+// in errors.Is and errors.As, so a password that is an ordinary word changes no behavior. It wraps nothing, so code
+// that prints a chain of errors does not reach the secret.
 func (k *Keeper) Redact(err error) error {
 	if !k.In(err) {
 		return err
 	}
-	return &redacted{k.Hide(err.Error()), func() error { return err }, k.Hide}
+	return &redacted{k.Clean(err.Error()), func() error { return err }, k.Clean}
 }
 
 type redacted struct {
 	text     string
 	original func() error // a function, so that not even %#v prints the secret
-	hide     func(string) string
+	clean    func(string) string
 }
 
 func (e *redacted) Error() string        { return e.text }
@@ -81,7 +82,7 @@ func (e *redacted) As(target any) bool {
 	}
 	found := reflect.ValueOf(target).Elem()
 	if reply, ok := reflect.TypeAssert[*rueidis.RedisError](found); ok && !reply.IsNil() {
-		hidden := rueidismsg.Error(e.hide(reply.Error()))
+		hidden := rueidismsg.Error(e.clean(reply.Error()))
 		if hidden == nil { // no copy can be made, and the original has the secret
 			found.SetZero()
 			return false
@@ -118,17 +119,33 @@ func AsType[E error](err error) (found E, ok bool) {
 	return found, ok
 }
 
-// In reports whether the text of an error contains a secret. It is false for well-known errors such as io.EOF, whose
+// In reports whether Redact would change an error. It is false for well-known errors such as io.EOF, whose
 // fixed text reveals nothing, and which callers compare with ==.
 func (k *Keeper) In(err error) bool {
-	if err == nil || slices.Contains(sentinels, err) || len(k.all()) == 0 {
+	if err == nil || slices.Contains(sentinels, err) {
 		return false
 	}
 	text := err.Error()
-	return k.Hide(text) != text
+	return k.Clean(text) != text
 }
 
 var sentinels = []error{rueidis.Nil, rueidis.ErrClosing, context.Canceled, context.DeadlineExceeded, os.ErrDeadlineExceeded, io.EOF, io.ErrUnexpectedEOF}
+
+// Clean returns the text of an error without passwords, and without the arguments that a reply quotes.
+func (k *Keeper) Clean(text string) string { return k.Hide(WithoutArguments(text)) }
+
+// WithoutArguments removes the arguments that Redis quotes in its reply to an unknown command. They are not escaped, so
+// only the end of the line shows where they end.
+func WithoutArguments(text string) string {
+	before, arguments, found := strings.Cut(text, ", with args beginning with:")
+	if !found {
+		return text
+	}
+	if _, rest, more := strings.Cut(arguments, "\n"); more { // a joined error
+		return before + "\n" + WithoutArguments(rest)
+	}
+	return before
+}
 
 // partLength is how many leading bytes of a secret suffice for Hide to recognize it. Redis cuts the arguments that it
 // repeats at 128 bytes, so a reply may quote only a part.

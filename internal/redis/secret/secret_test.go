@@ -16,7 +16,7 @@ import (
 func TestRedact(t *testing.T) {
 	t.Parallel()
 	var k Keeper
-	cause := errors.New("ERR unknown command 'HELLO', with args beginning with: '3' 'AUTH' 'default' 'hunter2'")
+	cause := errors.New("ERR unknown command 'HELLO' in 'HELLO 3 AUTH default hunter2'") // a proxy's words
 	if err := k.Redact(cause); !errors.Is(err, cause) || k.In(cause) {
 		t.Errorf("without secrets: %v", err)
 	}
@@ -27,6 +27,20 @@ func TestRedact(t *testing.T) {
 	}
 	if other := errors.New("connection refused"); !errors.Is(k.Redact(other), other) || k.Redact(nil) != nil || k.In(nil) || !k.In(cause) {
 		t.Error("what holds no secret is changed")
+	}
+}
+
+func TestRedactRemovesQuotedArguments(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"ERR unknown command 'SET', with args beginning with: 'k' 'it's a value' ": "ERR unknown command 'SET'",
+		"unknown command `SET`, with args beginning with: `k`, `value`, ":          "unknown command `SET`",
+		"a, with args beginning with: 'v' \nb, with args beginning with: 'w'\nc":   "a\nb\nc",
+		"NOPERM this user has no permissions to run the 'set' command":             "NOPERM this user has no permissions to run the 'set' command",
+	} {
+		if got := new(Keeper).Redact(errors.New(text)).Error(); got != want {
+			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
 	}
 }
 

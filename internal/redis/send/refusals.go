@@ -105,7 +105,7 @@ func (r *Refusals) Record(ctx context.Context, operation Operation, key string, 
 		operation = kind.group // a state such as OOM affects the whole group, unlike a denied command
 	}
 	answer, _ := reply.Text(err)
-	answer, _, _ = strings.Cut(r.config.Secrets.Hide(answer), "\n")
+	answer, _, _ = strings.Cut(r.config.Secrets.Clean(answer), "\n")
 	answer = answer[:min(len(answer), maxAnswer)]
 	log := r.add(kind, operation, key, answer)
 	if log {
