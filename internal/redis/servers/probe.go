@@ -149,8 +149,9 @@ func (t *Tracking) probeOnce(ctx context.Context, primary *Server) error {
 	s, p := t.server, t.pool
 	key, prefix := primary.newTestKey("probe"), p.wantedPrefixes()[0]
 	if key == "" {
-		p.Warn(ctx, "nearcache: tracking is not verified",
-			errors.New("the server owns the slot of no key under the first prefix"))
+		// No warning: this is normal in a cluster if the prefix has a hash tag.
+		p.Logger.InfoContext(ctx, "nearcache: tracking is not verified: the server owns no key under the first prefix",
+			slog.String("server", s.Node.Address))
 		return nil
 	}
 	write := t.probes.begin(ctx, key)

@@ -111,4 +111,13 @@ func TestProbeIsInvisibleInACluster(t *testing.T) {
 			t.Errorf("%s: Open did not prove tracking: %s", right, logs.String())
 		}
 	}
+
+	// With a hash tag, only one primary has keys under the prefix. That is healthy, and so no warning.
+	var logs Logs
+	options := OptionsFor(cluster.Nodes()[0])
+	options.Prefixes, options.Logger = []string{"{app}:"}, logs.Logger()
+	Open(t, options)
+	if log := logs.String(); !strings.Contains(log, "not verified") || strings.Contains(log, "level=WARN") {
+		t.Errorf("with a hash tag: %s", log)
+	}
 }
