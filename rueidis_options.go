@@ -55,7 +55,7 @@ func (o Options) asRueidisReadsThem() Options {
 // warnOfSmallerCache logs the fields of Options.Redis that lower the drop-in client's hit ratio. A program may have set
 // them only to keep rueidis's own cache out of the way.
 func (o Options) warnOfSmallerCache() {
-	logger := usercode.Logger(cmp.Or(o.Logger, usercode.DefaultLogger()))
+	logger := o.logger()
 	ctx := usercode.Advice(context.Background())
 	if o.Redis.DisableCache {
 		logger.WarnContext(ctx, "nearcache: DisableCache is set, so Redis answers every DoCache: clear it to use L1")

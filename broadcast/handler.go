@@ -110,21 +110,27 @@ func (s *Subscription) failed(ctx context.Context, message string, err error, at
 	s.bus.counters.handlerErrors.Add(1)
 	// The rate limit applies only to the user's logger. The default logger drops repeats itself: it logs each cause
 	// once for each topic. A rate limit in front of it could hide a new cause that closely follows another.
-	if more, ok := s.failures.allow(); ok || !s.bus.hasLogger {
-		ctx, failure := s.bus.describeFailure(ctx, s.Topic(), err)
-		attributes = append(attributes, failure...)
-		s.bus.options.Logger.LogAttrs(ctx, slog.LevelError, message, append(attributes, slog.Int("more", more))...)
+	more, allowed := s.failures.allow()
+	rateLimited := s.bus.hasLogger && !allowed
+	if rateLimited || s.bus.omitsFailure(ctx, err) {
+		return
 	}
+	attributes = append(attributes, s.bus.describeFailure(s.Topic(), err)...)
+	attributes = append(attributes, slog.Int("more", more))
+	s.bus.options.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelError, message, attributes...)
 }
 
-// describeFailure returns the context and the attributes with which to log a failure of the user's code. No caller
-// sees that failure, so even the default logger reports it, except for an error during Close.
-func (b *Bus) describeFailure(ctx context.Context, topic string, err error) (context.Context, []slog.Attr) {
-	ending, panicked := errors.AsType[*panicError](err)
+// omitsFailure reports whether a failure of the user's code stays out of the default log. That is so for an error
+// during Close, because a healthy shutdown cancels handlers.
+func (b *Bus) omitsFailure(ctx context.Context, err error) bool {
+	_, panicked := errors.AsType[*panicError](err)
 	closing := ctx.Err() != nil || b.isClosing()
-	if panicked || !closing {
-		ctx = usercode.Advice(ctx)
-	}
+	return !b.hasLogger && closing && !panicked
+}
+
+// describeFailure returns the attributes with which to log a failure of the user's code.
+func (b *Bus) describeFailure(topic string, err error) []slog.Attr {
+	ending, panicked := errors.AsType[*panicError](err)
 	cause := "error"
 	if panicked {
 		cause = "panic"
@@ -135,7 +141,7 @@ func (b *Bus) describeFailure(ctx context.Context, topic string, err error) (con
 		err = fmt.Errorf("%s\n%s", ending.Summary(), ending.Stack)
 	}
 	err = stdjson.RedactMismatches(err) // a JSON error may quote the payload, which must not be logged
-	return ctx, []slog.Attr{slog.String("topic", topic), slog.String("cause", cause), slog.Any("error", err)}
+	return []slog.Attr{slog.String("topic", topic), slog.String("cause", cause), slog.Any("error", err)}
 }
 
 // A panicError is the error for a handler, or a reloader's Load, that panicked or called runtime.Goexit.

@@ -69,7 +69,10 @@ func TestDefaultLogHasEachTopicAndCauseOnce(t *testing.T) {
 		}
 		network.Disconnect()
 		network.Connect()
-		logged.expect(t, 0, "broadcast: gap")
+		network.Disconnect()
+		network.Connect()
+		logged.expect(t, 1, "broadcast: gap")
+		logged.expect(t, 1, "set broadcast.Options.Logger")
 		logged.expect(t, 0, "secret")
 	})
 }

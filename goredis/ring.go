@@ -320,8 +320,13 @@ func (r *ring) close(ctx context.Context) error {
 	return errors.Join(failures...)
 }
 
+// warn logs why a member has no cache. Without Options.Logger, it uses the default logger of another member's cache.
 func (r *ring) warn(m *member, err error) {
-	if logger := r.options.Logger; logger != nil {
+	logger := r.options.Logger
+	if cached := *r.cached.Load(); logger == nil && len(cached) > 0 {
+		logger = cached[0].cache.Logger()
+	}
+	if logger != nil {
 		logger.Warn("nearcache: the go-redis hook does not cache",
 			slog.String("server", m.address()), slog.String("error", err.Error()))
 	}

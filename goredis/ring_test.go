@@ -5,7 +5,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/goredis"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	"github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/session"
 )
 
@@ -120,6 +123,21 @@ func TestLockOnAServerAddedToARing(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRingServerWithoutACacheIsLoggedByDefault(t *testing.T) {
+	var logs harness.Logs
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logs)
+	inRing(t, 1, func(r testRing) {
+		r.attach()
+		r.b.Disable("CLIENT TRACKING")
+		r.SetAddrs(addressesOf(r.a, r.b))
+		time.Sleep(5 * time.Second)
+		if strings.Count(logs.String(), "the go-redis hook does not cache") != 1 {
+			r.Errorf("want one warning:\n%s", &logs)
+		}
+	})
 }
 
 func TestDerivedValueFromARingServerWithoutACache(t *testing.T) {

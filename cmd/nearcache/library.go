@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strconv"
 	"time"
@@ -26,7 +27,7 @@ func (e *examination) library(ctx context.Context, nodes []primary) {
 		}
 	}
 	began := time.Now()
-	client, err := nearcache.Open(ctx, nearcache.Options{Redis: e.option, Prefixes: e.prefixes, RemoteTimeout: patience})
+	client, err := openQuietly(ctx, nearcache.Options{Redis: e.option, Prefixes: e.prefixes, RemoteTimeout: patience})
 	if err != nil {
 		say("open", problem, "nearcache.Open fails: "+e.secrets.Redact(err).Error())
 		if errors.Is(err, nearcache.ErrNoTracking) {
@@ -57,7 +58,7 @@ func (e *examination) library(ctx context.Context, nodes []primary) {
 	}
 	say("pushes", note, text+". The network or the server is slow, and reads will wait for it: raise Options.MaxStaleness")
 	// doctor's own timeouts are long. The server is slow, so check that Open also succeeds with a service's defaults.
-	if hasty, err := nearcache.Open(ctx, nearcache.Options{Redis: e.option, Prefixes: e.prefixes}); err != nil {
+	if hasty, err := openQuietly(ctx, nearcache.Options{Redis: e.option, Prefixes: e.prefixes}); err != nil {
 		say("open", problem, fmt.Sprintf("nearcache.Open fails with the default timeouts: raise Options.RemoteTimeout: %v", e.secrets.Redact(err)))
 	} else {
 		closeClient(ctx, hasty)
@@ -151,4 +152,10 @@ func (t trial) expect(ctx context.Context, want string) error {
 		return errors.New("a read returns an overwritten value, because its invalidation was lost: connect to the server without the proxy")
 	}
 	return nil
+}
+
+// openQuietly opens a client that logs nothing, because doctor reports its findings itself.
+func openQuietly(ctx context.Context, options nearcache.Options) (*nearcache.Client, error) {
+	options.Logger = slog.New(slog.DiscardHandler)
+	return nearcache.Open(ctx, options)
 }

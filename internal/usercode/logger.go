@@ -9,7 +9,7 @@ import (
 // handler costs a goroutine.
 func Logger(logger *slog.Logger) *slog.Logger {
 	switch logger.Handler().(type) {
-	case handler, *adviser:
+	case handler, defaultHandler:
 		return logger
 	}
 	if logger.Handler() == slog.DiscardHandler {

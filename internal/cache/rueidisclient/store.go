@@ -23,7 +23,7 @@ type Stores struct {
 
 // NewStores returns a Stores with a new L1 of maxBytes. name labels its entries in the statistics.
 func NewStores(name string, maxBytes int64) (*Stores, error) {
-	warnOfUnknownVersion(usercode.DefaultLogger())
+	warnOfUnknownVersion(usercode.DefaultLogger(usercode.ClientOption))
 	local, err := localcache.New(localcache.Options{MaxBytes: maxBytes})
 	if err != nil {
 		return nil, err

@@ -18,9 +18,9 @@ func (q *Queue) IsClosing() bool { return q.closing.Load() }
 // namedKeys is how many pending keys the error of Close names.
 const namedKeys = 10
 
-// Close waits until the pending invalidations are delivered or ctx ends, and returns an error that lists the rest.
-// Every invalidation gets one attempt even after ctx has ended. Deletions that the ACL denies get only that attempt.
-// Close never waits beyond the end of grace.
+// Close waits until the pending invalidations are delivered or ctx ends. It logs how many are left, and returns an
+// error that lists them. Every invalidation gets one attempt even after ctx has ended. Deletions that the ACL denies
+// get only that attempt. Close never waits for Redis beyond the end of grace.
 func (q *Queue) Close(ctx, grace context.Context) error {
 	q.mu.Lock()
 	q.closing.Store(true)
@@ -42,11 +42,21 @@ func (q *Queue) Close(ctx, grace context.Context) error {
 	}
 	stop()
 	_ = background.Wait(grace, ended) // a command on an exclusive connection cannot be cancelled
+	lost, err := q.undelivered(ctx)
+	if err != nil { // a deferred Close drops its error
+		q.config.Logger.Error("nearcache: an invalidation is lost: Close could not deliver it, "+
+			"so other nodes may serve an old value until its TTL ends", slog.Int("lost", lost))
+	}
+	return err
+}
+
+// undelivered returns the number of pending invalidations and, if there are any, an error that lists them.
+func (q *Queue) undelivered(ctx context.Context) (int, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	left := len(q.keys) + len(q.prefixes)
 	if left == 0 {
-		return nil
+		return 0, nil
 	}
 	examples := slices.Collect(maps.Keys(q.prefixes))
 	for key := range q.keys {
@@ -60,7 +70,7 @@ func (q *Queue) Close(ctx, grace context.Context) error {
 	if left == 1 {
 		subject = "invalidation is"
 	}
-	return fmt.Errorf("nearcache: %d %s still pending, and other nodes may read stale values under %.200q: %w",
+	return left, fmt.Errorf("nearcache: %d %s still pending, and other nodes may read stale values under %.200q: %w",
 		left, subject, examples, cmp.Or(background.Cause(ctx), q.blocked))
 }
 

@@ -1,0 +1,221 @@
+package observe_test
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"log"
+	"log/slog"
+	"net"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+// A defaultNode is a client with all defaults, 1 ms away from its Redis. Its tests replace slog.Default, so they are
+// not parallel.
+type defaultNode struct {
+	server *Memory
+	client *nearcache.Client
+	cache  *nearcache.Cache[string]
+}
+
+func setDefaultLog(t *testing.T, logger *slog.Logger) {
+	previous, output, flags := slog.Default(), log.Writer(), log.Flags()
+	slog.SetDefault(logger)
+	t.Cleanup(func() {
+		slog.SetDefault(previous)
+		log.SetOutput(output)
+		log.SetFlags(flags)
+	})
+}
+
+func captureDefaultLog(t *testing.T) *Logs {
+	logs := new(Logs)
+	setDefaultLog(t, logs.Logger())
+	return logs
+}
+
+func openDefaultNode(t *testing.T, logger *slog.Logger) *defaultNode {
+	n := &defaultNode{server: StartMemory(t)}
+	n.server.SetLatency(500 * time.Microsecond)
+	options := OptionsFor(n.server)
+	options.Logger = logger
+	dial, port := options.Redis.DialCtxFn, new(atomic.Int64)
+	options.Redis.DialCtxFn = func(ctx context.Context, to string, d *net.Dialer, c *tls.Config) (net.Conn, error) {
+		conn, err := dial(ctx, to, d, c)
+		if err != nil { // errors of TCP differ in their local port
+			return nil, fmt.Errorf("from port %d: %w", port.Add(1), err)
+		}
+		return conn, nil
+	}
+	var err error
+	n.client, err = nearcache.Open(t.Context(), options)
+	Check(t, err)
+	t.Cleanup(func() { _ = n.client.Close(t.Context()) })
+	n.cache = StringCache(t, n.client, Always("secret value"))
+	return n
+}
+
+// serve reads and invalidates a batch of new keys every second.
+func (n *defaultNode) serve(t *testing.T, period time.Duration, batch int) {
+	padding := strings.Repeat(".", 4096) // the queue of invalidations also has a limit in bytes
+	for end := time.Now().Add(period); time.Now().Before(end); time.Sleep(time.Second) {
+		keys := Numbered("secret key "+strconv.FormatInt(time.Now().Unix(), 10)+padding, batch)
+		Want(t, n.cache, keys[0], "secret value")
+		_ = n.cache.Invalidate(t.Context(), keys...) // pending or lost during an outage
+	}
+}
+
+func wantLines(t *testing.T, logs *Logs, text string, want int) {
+	t.Helper()
+	if got := strings.Count(logs.String(), text); got != want {
+		t.Errorf("the log has %q %d times, want %d:\n%s", text, got, want, logs)
+	}
+}
+
+func TestDefaultLogOfAFiveMinuteOutage(t *testing.T) {
+	for name, test := range map[string]struct {
+		begin         func(*Memory)
+		batch, losses int
+	}{
+		"down":               {(*Memory).Kill, 1, 0},
+		"hanging":            {func(m *Memory) { _ = m.Pause() }, 1, 0},
+		"down, and too busy": {(*Memory).Kill, 80, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			VirtualAlone(t, func(t *testing.T) {
+				logs, n := captureDefaultLog(t), openDefaultNode(t, nil)
+				network := broadcast.NewNetwork(broadcast.NetworkOptions{})
+				subscribeToNews(t, network)
+
+				test.begin(n.server)
+				network.Disconnect()
+				n.serve(t, 5*time.Minute, test.batch)
+				Check(t, n.server.Resume())
+				Check(t, n.server.Restart(t.Context()))
+				network.Connect()
+				AwaitReady(t, n.client)
+				_ = n.client.WaitPending(t.Context()) // the busy node has lost some
+
+				if lines := strings.Count(logs.String(), "\n"); lines > 10 {
+					t.Errorf("%d lines, want at most 10:\n%s", lines, logs)
+				}
+				wantLines(t, logs, `"tracking: connection is lost; will try again" server=`+n.server.Addr()+
+					` hint="set nearcache.Options.Logger for details"`, 1)
+				wantLines(t, logs, "invalidations are pending", 1)
+				wantLines(t, logs, "an invalidation is lost: too many", test.losses)
+				wantLines(t, logs, "secret", 0)
+			})
+		})
+	}
+}
+
+func subscribeToNews(t *testing.T, network *broadcast.Network) {
+	bus, err := broadcast.New(broadcast.Options{Transport: network.Transport()})
+	Check(t, err)
+	t.Cleanup(func() { Check(t, bus.Close(context.Background())) })
+	_, err = bus.Subscribe(t.Context(), "news", broadcast.Handler{
+		Message: func(context.Context, broadcast.Message) error { return nil },
+	})
+	Check(t, err)
+}
+
+func TestDefaultLogRepeatsAMessageOnceAMinuteAndTwiceInTenMinutes(t *testing.T) {
+	VirtualAlone(t, func(t *testing.T) {
+		logs, n := captureDefaultLog(t), openDefaultNode(t, nil)
+		began := time.Now()
+		for _, restart := range []struct{ second, lines int }{{0, 1}, {59, 1}, {61, 2}, {130, 2}, {590, 2}, {601, 3}} {
+			time.Sleep(time.Until(began.Add(time.Duration(restart.second) * time.Second)))
+			Check(t, n.server.Restart(t.Context()))
+			time.Sleep(time.Second)
+			wantLines(t, logs, "connection is lost", restart.lines)
+		}
+	})
+}
+
+func TestCloseLogsLostInvalidations(t *testing.T) {
+	VirtualAlone(t, func(t *testing.T) {
+		logs, n := captureDefaultLog(t), openDefaultNode(t, nil)
+		n.server.Kill()
+		n.serve(t, time.Second, 14)
+		Mentions(t, n.client.Close(endedContext()), "14 invalidations are still pending")
+		wantLines(t, logs, `level=ERROR msg="nearcache: an invalidation is lost: Close`, 1)
+		wantLines(t, logs, "lost=14", 1)
+		wantLines(t, logs, "secret", 0)
+	})
+}
+
+func endedContext() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}
+
+func TestDefaultLogIsSilentOnAHealthyRedis(t *testing.T) {
+	VirtualAlone(t, func(t *testing.T) {
+		logs, n := captureDefaultLog(t), openDefaultNode(t, nil)
+		subscribeToNews(t, broadcast.NewNetwork(broadcast.NetworkOptions{}))
+		n.serve(t, 2*time.Minute, 10)
+		n.server.Do(t, "FLUSHALL")
+		_ = n.cache.Invalidate(endedContext(), "last") // pending, and delivered by Close
+		_ = n.client.Close(endedContext())
+		wantLines(t, logs, "\n", 0)
+	})
+}
+
+func TestDiscardHandlerSilencesAClient(t *testing.T) {
+	VirtualAlone(t, func(t *testing.T) {
+		logs, n := captureDefaultLog(t), openDefaultNode(t, slog.New(slog.DiscardHandler))
+		n.server.Kill()
+		n.serve(t, time.Minute, 1)
+		Mentions(t, n.client.Close(endedContext()), "still pending")
+		wantLines(t, logs, "\n", 0)
+	})
+}
+
+// A blockedHandler blocks until its channel is closed, like a handler that writes to a full pipe.
+type blockedHandler struct {
+	slog.Handler
+	until <-chan struct{}
+	calls *atomic.Int64
+}
+
+func (h blockedHandler) Handle(context.Context, slog.Record) error {
+	h.calls.Add(1)
+	<-h.until
+	return nil
+}
+
+func TestBlockedDefaultLogHoldsUpNeitherReconnectNorClose(t *testing.T) {
+	VirtualAlone(t, func(t *testing.T) {
+		handler := blockedHandler{new(Logs).Logger().Handler(), t.Context().Done(), new(atomic.Int64)}
+		setDefaultLog(t, slog.New(handler))
+		n := openDefaultNode(t, nil)
+		for range 5 {
+			Check(t, n.server.Restart(t.Context()))
+			time.Sleep(2 * time.Minute)
+			AwaitReady(t, n.client)
+		}
+		if calls := handler.calls.Load(); calls != 1 {
+			t.Errorf("%d goroutines wait for the handler with one message, want 1", calls)
+		}
+
+		// Without a deadline, Close also logs advice.
+		n.server.Kill()
+		n.serve(t, time.Second, 1)
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(3*time.Second, cancel)
+		began := time.Now()
+		Mentions(t, n.client.Close(ctx), "still pending")
+		if took := time.Since(began); took > 3*time.Second+nearcache.DefaultRemoteTimeout {
+			t.Errorf("Close took %v", took)
+		}
+	})
+}
