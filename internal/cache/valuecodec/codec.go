@@ -84,6 +84,9 @@ func detached(part, data []byte) []byte {
 	return part
 }
 
+// A new version starts empty, which loses the items that no loader can restore.
+const undecodableRemedy = "correct its writer, or set Config.Version unless Redis holds the only copy of the values"
+
 // Report counts and logs an error of Decode, and adds the key to it. A not-found error is neither counted nor logged.
 // The returned error's text contains no cached data, because a loader may return that error.
 func (c *Codec) Report(ctx context.Context, key string, data []byte, err error) error {
@@ -94,7 +97,7 @@ func (c *Codec) Report(ctx context.Context, key string, data []byte, err error) 
 	c.Undecodable.Add(1)
 	if c.decodeLog.Allow(time.Second) {
 		c.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelError, "nearcache: a value in Redis does not decode",
-			append(c.logAttributes(err, "correct its writer, or set Config.Version"), slog.Int("bytes", len(data)))...)
+			append(c.logAttributes(err, undecodableRemedy), slog.Int("bytes", len(data)))...)
 	}
 	return fmt.Errorf("nearcache: cache %q: decode the value of %q: %w", c.Keys.Cache, full, stdjson.Redact(c.Type, err))
 }
