@@ -92,9 +92,12 @@ func TestNoValueThatRedisQuotesIsReported(t *testing.T) {
 
 			transport, err := broadcast.NewRedisPubSub(broadcast.RedisOptions{Client: options.Redis})
 			check(t, err)
-			bus, err := broadcast.New(broadcast.Options{Transport: transport, Logger: logs.Logger()})
+			bus, err := broadcast.New(broadcast.Options{Transport: transport, Origin: "a", Logger: logs.Logger()})
 			check(t, err)
-			check(t, bus.Enqueue(t.Context(), broadcast.Message{Topic: "t", Payload: []byte(value)}))
+			// Redis ends its quote after 128 bytes, or at a zero byte, such as the length of an empty field.
+			check(t, bus.Enqueue(t.Context(), broadcast.Message{
+				Topic: "t", Type: "t", Version: 1, Headers: map[string]string{"h": "h"}, Payload: []byte(value),
+			}))
 			busErr := bus.Close(t.Context())
 			closeErr := client.Close(t.Context())
 
