@@ -58,7 +58,7 @@ func TestAbsentFieldIsFound(t *testing.T) {
 			Total int `json:"sum,string"`
 		}
 		dash struct {
-			Dash int `json:"-,"`
+			Dash int `json:"-,"` //nolint:staticcheck // the tag under test
 		}
 		inPointer struct{ *Base }
 		shadowing struct {
@@ -124,7 +124,7 @@ func TestFieldsThatMayBeAbsent(t *testing.T) {
 			Raw  json.RawMessage
 			Addr netip.Addr
 		}
-		accented struct{ Größe, Kind int }
+		accented struct{ Größe, Kind int } //nolint:asciicheck // the name under test
 	)
 	for name, got := range map[string]string{
 		"optional":           absentIn[optional](t, `{}`),
