@@ -15,10 +15,13 @@ const (
 	// maxAdvice limits the advice that one client logs, because a program may create any number of caches.
 	maxAdvice = 1000
 
-	// A warning is logged at most once per shortInterval, and twice per longInterval. The second limit keeps the log of
-	// a long outage short, in which several warnings recur.
+	// A warning is logged at most once per shortInterval. While it keeps recurring, it is also logged at most twice per
+	// longInterval, so that the log of one long outage stays short.
 	shortInterval = time.Minute
 	longInterval  = 10 * time.Minute
+
+	// quietInterval is the pause after which a warning belongs to a new outage. It exceeds the interval of errs.Repeats.
+	quietInterval = 90 * time.Second
 
 	// writeTimeout is how long a log call waits for the handler of slog.Default. That handler may block, for example
 	// on a full pipe, and must not hold up a reconnect or Close. Without any wait, a program could exit before the
@@ -131,12 +134,23 @@ type history struct {
 
 // A warning is the history of one message.
 type warning struct {
-	last, beforeLast time.Time
-	writing          bool // the handler has not returned; a blocked handler holds one goroutine for each message
+	occurred             time.Time // logged or not
+	logged, loggedBefore time.Time
+	writing              bool // the handler has not returned; a blocked handler holds one goroutine for each message
 }
 
-func (w *warning) isDue() bool {
-	return !w.writing && time.Since(w.last) >= shortInterval && time.Since(w.beforeLast) >= longInterval
+// occur records an occurrence, and reports whether to log it.
+func (w *warning) occur(now time.Time) bool {
+	recurs := now.Sub(w.occurred) < quietInterval
+	w.occurred = now
+	loggedRecently := now.Sub(w.logged) < shortInterval
+	loggedTwice := now.Sub(w.loggedBefore) < longInterval
+	if w.writing || loggedRecently || recurs && loggedTwice {
+		return false
+	}
+	w.logged, w.loggedBefore = now, w.logged
+	w.writing = true
+	return true
 }
 
 // addAdvice records a subject, and reports whether to log it.
@@ -157,12 +171,7 @@ func (h *history) beginWarning(message string) bool {
 	if h.warnings[message] == nil {
 		lists.Put(&h.warnings, message, new(warning))
 	}
-	w := h.warnings[message]
-	if !w.isDue() {
-		return false
-	}
-	*w = warning{last: time.Now(), beforeLast: w.last, writing: true}
-	return true
+	return h.warnings[message].occur(time.Now())
 }
 
 func (h *history) endWarning(message string) {

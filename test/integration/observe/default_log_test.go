@@ -127,17 +127,28 @@ func subscribeToNews(t *testing.T, network *broadcast.Network) {
 	Check(t, err)
 }
 
-func TestDefaultLogRepeatsAMessageOnceAMinuteAndTwiceInTenMinutes(t *testing.T) {
-	VirtualAlone(t, func(t *testing.T) {
-		logs, n := captureDefaultLog(t), openDefaultNode(t, nil)
-		began := time.Now()
-		for _, restart := range []struct{ second, lines int }{{0, 1}, {59, 1}, {61, 2}, {130, 2}, {590, 2}, {601, 3}} {
-			time.Sleep(time.Until(began.Add(time.Duration(restart.second) * time.Second)))
-			Check(t, n.server.Restart(t.Context()))
-			time.Sleep(time.Second)
-			wantLines(t, logs, "connection is lost", restart.lines)
-		}
-	})
+func TestDefaultLogLimitsRepeats(t *testing.T) {
+	for name, test := range map[string]struct {
+		pause           time.Duration
+		restarts, lines int
+	}{
+		"once a minute":                    {29 * time.Second, 3, 1},
+		"again after a minute":             {61 * time.Second, 2, 2},
+		"twice in ten minutes of flapping": {31 * time.Second, 20, 2},
+		"again after ten minutes":          {31 * time.Second, 21, 3},
+		"each separate outage":             {91 * time.Second, 5, 5},
+	} {
+		t.Run(name, func(t *testing.T) {
+			VirtualAlone(t, func(t *testing.T) {
+				logs, n := captureDefaultLog(t), openDefaultNode(t, nil)
+				for range test.restarts {
+					Check(t, n.server.Restart(t.Context()))
+					time.Sleep(test.pause)
+				}
+				wantLines(t, logs, "connection is lost", test.lines)
+			})
+		})
+	}
 }
 
 func TestCloseLogsLostInvalidations(t *testing.T) {
