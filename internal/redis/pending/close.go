@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -19,44 +20,63 @@ func (q *Queue) IsClosing() bool { return q.closing.Load() }
 const namedKeys = 10
 
 // Close waits until the pending invalidations are delivered or ctx ends. It logs how many are left, and returns an
-// error that lists them. Every invalidation gets one attempt even after ctx has ended. Deletions that the ACL denies
-// get only that attempt. Close never waits for Redis beyond the end of grace.
+// error that lists them. An invalidation that is queued after Close is lost too, and logged.
 func (q *Queue) Close(ctx, grace context.Context) error {
+	q.drain(ctx, grace)
+	q.mu.Lock()
+	q.closed.Store(true)
+	if q.stop != nil {
+		q.stop() // a write that outlasts the client's Close may have started another loop
+	}
+	q.mu.Unlock()
+	q.logIfClosed()
+	return q.undelivered(ctx)
+}
+
+// drain waits for the retry loop, and then stops it. Every invalidation gets one attempt even after ctx has ended.
+// Deletions that the ACL denies get only that attempt. drain never waits beyond the end of grace.
+func (q *Queue) drain(ctx, grace context.Context) {
 	q.mu.Lock()
 	q.closing.Store(true)
 	q.wake.Give()
 	ended, stop := q.ended, q.stop
 	q.mu.Unlock()
 	if ended == nil {
-		return nil
+		return
 	}
 	attempt := q.Attempt("")
 	if _, limited := ctx.Deadline(); !limited {
 		attempt.Wait(ctx)
 		q.warnOfEndlessClose(ctx)
 	}
-	_ = background.Wait(ctx, ended) // the error is reported below, if anything is left
+	_ = background.Wait(ctx, ended) // Close reports the error, if anything is left
 	attempt.Wait(grace)
 	if q.hasMarkers() {
 		_ = background.Wait(grace, ended)
 	}
 	stop()
 	_ = background.Wait(grace, ended) // a command on an exclusive connection cannot be cancelled
-	lost, err := q.undelivered(ctx)
-	if err != nil { // a deferred Close drops its error
-		q.config.Logger.Error("nearcache: an invalidation is lost: Close could not deliver it, "+
-			"so other nodes may serve an old value until its TTL ends", slog.Int("lost", lost))
-	}
-	return err
 }
 
-// undelivered returns the number of pending invalidations and, if there are any, an error that lists them.
-func (q *Queue) undelivered(ctx context.Context) (int, error) {
+// logIfClosed logs the pending invalidations of a closed queue as lost, because a deferred Close drops its error.
+func (q *Queue) logIfClosed() {
+	if !q.closed.Load() {
+		return
+	}
+	stats := q.Stats()
+	if lost := stats.Keys + stats.Prefixes; lost > 0 && q.closedLog.Allow(time.Second) {
+		q.config.Logger.Error("nearcache: an invalidation is lost: Close could not deliver it to "+q.config.Destination+
+			", so other nodes may serve an old value until its TTL ends", slog.Int("lost", lost))
+	}
+}
+
+// undelivered returns an error that lists the pending invalidations, or nil.
+func (q *Queue) undelivered(ctx context.Context) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	left := len(q.keys) + len(q.prefixes)
 	if left == 0 {
-		return 0, nil
+		return nil
 	}
 	examples := slices.Collect(maps.Keys(q.prefixes))
 	for key := range q.keys {
@@ -70,7 +90,7 @@ func (q *Queue) undelivered(ctx context.Context) (int, error) {
 	if left == 1 {
 		subject = "invalidation is"
 	}
-	return left, fmt.Errorf("nearcache: %d %s still pending, and other nodes may read stale values under %.200q: %w",
+	return fmt.Errorf("nearcache: %d %s still pending, and other nodes may read stale values under %.200q: %w",
 		left, subject, examples, cmp.Or(background.Cause(ctx), q.blocked))
 }
 

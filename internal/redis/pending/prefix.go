@@ -62,8 +62,9 @@ func (prefix Prefix) Complete() {
 func (prefix Prefix) RetryLater() {
 	q := prefix.queue
 	q.mu.Lock()
-	defer q.mu.Unlock()
 	q.start()
+	q.mu.Unlock()
+	q.logIfClosed()
 }
 
 // SweptSlots returns the slots in which a pending prefix has been deleted.

@@ -24,6 +24,7 @@ type defaultNode struct {
 	server *Memory
 	client *nearcache.Client
 	cache  *nearcache.Cache[string]
+	tagged *nearcache.Tagged[string] // nil unless a test sets it
 }
 
 func setDefaultLog(t *testing.T, logger *slog.Logger) {
@@ -117,7 +118,7 @@ func TestDefaultLogOfAFiveMinuteOutage(t *testing.T) {
 	}
 }
 
-func subscribeToNews(t *testing.T, network *broadcast.Network) {
+func subscribeToNews(t *testing.T, network *broadcast.Network) *broadcast.Bus {
 	bus, err := broadcast.New(broadcast.Options{Transport: network.Transport()})
 	Check(t, err)
 	t.Cleanup(func() { Check(t, bus.Close(context.Background())) })
@@ -125,6 +126,7 @@ func subscribeToNews(t *testing.T, network *broadcast.Network) {
 		Message: func(context.Context, broadcast.Message) error { return nil },
 	})
 	Check(t, err)
+	return bus
 }
 
 func TestDefaultLogLimitsRepeats(t *testing.T) {
@@ -161,6 +163,55 @@ func TestCloseLogsLostInvalidations(t *testing.T) {
 		wantLines(t, logs, "lost=14", 1)
 		wantLines(t, logs, "secret", 0)
 	})
+}
+
+func TestCloseLogsTheLossesOfRedisAndOfTheBus(t *testing.T) {
+	VirtualAlone(t, func(t *testing.T) {
+		logs, server := captureDefaultLog(t), StartMemory(t)
+		network := broadcast.NewNetwork(broadcast.NetworkOptions{})
+		options := OptionsFor(server)
+		options.Bus, options.Tracking = subscribeToNews(t, network), nearcache.RequireBus
+		client, err := nearcache.Open(t.Context(), options)
+		Check(t, err)
+		cache := StringCache(t, client, Always("v"))
+		network.Disconnect()
+		Mentions(t, cache.Invalidate(t.Context(), Numbered("a", 14)...), "pending")
+		server.Kill()
+		Mentions(t, cache.Invalidate(t.Context(), "b"), "pending")
+		Mentions(t, client.Close(endedContext()), "still pending")
+		wantLines(t, logs, `to Redis, so other nodes may serve an old value until its TTL ends" lost=1 `, 1)
+		wantLines(t, logs, `to the bus, so other nodes may serve an old value until its TTL ends" lost=15 `, 1)
+	})
+}
+
+// Redis hangs, and Close gives up before the call does. The virtual time also fails the test if a retry loop is left.
+func TestCloseLogsAnInvalidationThatIsStillRunning(t *testing.T) {
+	for name, call := range map[string]func(context.Context, *defaultNode) error{
+		"Invalidate":        func(ctx context.Context, n *defaultNode) error { return n.cache.Invalidate(ctx, "1") },
+		"Set":               func(ctx context.Context, n *defaultNode) error { return n.cache.Set(ctx, "1", "v") },
+		"Forget":            func(ctx context.Context, n *defaultNode) error { return n.client.Forget(ctx, Prefix+"1") },
+		"InvalidateTag":     func(ctx context.Context, n *defaultNode) error { return n.tagged.InvalidateTag(ctx, "all") },
+		"Tagged.Invalidate": func(ctx context.Context, n *defaultNode) error { return n.tagged.Invalidate(ctx, "1") },
+		"InvalidatePrefix":  func(ctx context.Context, n *defaultNode) error { return n.client.InvalidatePrefix(ctx, Prefix) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			VirtualAlone(t, func(t *testing.T) {
+				logs, n := captureDefaultLog(t), openDefaultNode(t, nil)
+				var err error
+				n.tagged, err = nearcache.NewTagged(n.client, nearcache.Config[string]{
+					Name: "tagged", Prefix: Prefix + "t:", Load: Always("v"),
+				}, func(string) []string { return []string{"all"} })
+				Check(t, err)
+				Check(t, n.server.Pause())
+				failure := make(chan error, 1)
+				go func() { failure <- call(context.Background(), n) }()
+				time.Sleep(10 * time.Millisecond)
+				Mentions(t, n.client.Close(endedContext()), "still running")
+				Mentions(t, <-failure, "closed")
+				wantLines(t, logs, "an invalidation is lost: Close", 1)
+			})
+		})
+	}
 }
 
 func endedContext() context.Context {
