@@ -174,7 +174,7 @@ func (r *Reporter) touch(ctx context.Context, c *send.Client, keys []string) (al
 		case c.Redirects(err):
 		case send.IsUnsupported(err):
 			r.refused.Add(1)
-			c.Logger.WarnContext(ctx, "nearcache: TOUCH failed, so Redis does not see L1 hits and may evict the hottest keys first: grant the user +touch",
+			c.Logger.InfoContext(ctx, "nearcache: TOUCH failed, so Redis does not see L1 hits and may evict the hottest keys first: grant the user +touch",
 				"error", c.Secrets.Redact(err).Error())
 			return false
 		default:

@@ -160,3 +160,23 @@ func TestLogOfAFailingOnInvalidations(t *testing.T) {
 		}
 	})
 }
+
+// The permission +touch is optional, so its lack is no warning.
+func TestDeniedTouchIsNoWarning(t *testing.T) {
+	t.Parallel()
+	server := StartRedis(t)
+	server.Do(t, "CONFIG", "SET", "maxmemory", "1gb")
+	server.Do(t, "CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+	server.Do(t, "ACL", "SETUSER", "default", "-touch")
+	var logs Logs
+	options := OptionsFor(server)
+	options.Logger = logs.Logger()
+	cache := StringCache(t, Open(t, options), Always("v"))
+	Eventually(t, "TOUCH has failed", func() bool {
+		Want(t, cache, "k", "v")
+		return strings.Contains(logs.String(), "TOUCH failed")
+	})
+	if !strings.Contains(logs.String(), `level=INFO msg="nearcache: TOUCH failed`) {
+		t.Errorf("the log is:\n%s", &logs)
+	}
+}
