@@ -56,6 +56,9 @@ func (c Cache) Addresses() []string { return c.client.Addresses() }
 // Logger returns Options.Logger.
 func (c Cache) Logger() *slog.Logger { return c.client.Logger() }
 
+// DefaultLogger returns a new default for Options.Logger. Clients that share it also share its rate limits.
+func DefaultLogger() *slog.Logger { return usercode.DefaultLogger(usercode.ClientOption) }
+
 // Advice returns a context that makes a log record appear even if Options.Logger is not set.
 func Advice() context.Context { return usercode.Advice(context.Background()) }
 
