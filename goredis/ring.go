@@ -50,6 +50,7 @@ type ring struct {
 }
 
 func newRing(rdb *redis.Ring, options nearcache.Options, closed *atomic.Bool) *ring {
+	options.Logger = cmp.Or(options.Logger, adapter.DefaultLogger()) // shared, so that an outage is not logged per server
 	r := &ring{rdb: rdb, options: options, closed: closed, members: make(map[*redis.Client]*member)}
 	r.internals = selfTested.internals
 	r.ctx, r.cancel = context.WithCancel(context.Background())
@@ -320,16 +321,9 @@ func (r *ring) close(ctx context.Context) error {
 	return errors.Join(failures...)
 }
 
-// warn logs why a member has no cache. Without Options.Logger, it uses the default logger of another member's cache.
 func (r *ring) warn(m *member, err error) {
-	logger := r.options.Logger
-	if cached := *r.cached.Load(); logger == nil && len(cached) > 0 {
-		logger = cached[0].cache.Logger()
-	}
-	if logger != nil {
-		logger.Warn("nearcache: the go-redis hook does not cache",
-			slog.String("server", m.address()), slog.String("error", err.Error()))
-	}
+	r.options.Logger.Warn("nearcache: the go-redis hook does not cache",
+		slog.String("server", m.address()), slog.String("error", err.Error()))
 }
 
 // listsAll reports whether members are exactly the configured servers of a ring. If not, a server may be down, and

@@ -140,6 +140,21 @@ func TestRingServerWithoutACacheIsLoggedByDefault(t *testing.T) {
 	})
 }
 
+func TestRingLogsAnOutageOfAllServersOnce(t *testing.T) {
+	var logs harness.Logs
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logs)
+	inRing(t, 2, func(r testRing) {
+		r.attach()
+		r.a.near.Cut(memory.All)
+		r.b.near.Cut(memory.All)
+		time.Sleep(5 * time.Second)
+		if strings.Count(logs.String(), "connection is lost") != 1 {
+			r.Errorf("want one warning:\n%s", &logs)
+		}
+	})
+}
+
 func TestDerivedValueFromARingServerWithoutACache(t *testing.T) {
 	inRing(t, 1, func(r testRing) {
 		pages, err := derived.New(r.attach().Client(), derived.Config[string, string]{
