@@ -64,6 +64,8 @@ func (n *Node) Close(ctx context.Context) error {
 	case <-overdue.Done():
 		closing = fmt.Errorf("nearcache: connections are still closing in the background: %w", background.Cause(ctx))
 	}
+	// A write that has outlasted step 4 fails now, and logs its lost invalidation. The program must not exit before that.
+	_ = n.Work.Close(overdue, 0)
 
 	// 8. Release L1 and the instruments last, because the connections' callbacks use them.
 	n.Local.Close()

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
@@ -207,8 +208,11 @@ func TestCloseLogsAnInvalidationThatIsStillRunning(t *testing.T) {
 				go func() { failure <- call(context.Background(), n) }()
 				time.Sleep(10 * time.Millisecond)
 				Mentions(t, n.client.Close(endedContext()), "still running")
+				if name == "Tagged.Invalidate" { // it is still reading its tags, and Close does not wait for readers
+					synctest.Wait()
+				}
+				wantLines(t, logs, "an invalidation is lost: Close", 1) // before the program can exit
 				Mentions(t, <-failure, "closed")
-				wantLines(t, logs, "an invalidation is lost: Close", 1)
 			})
 		})
 	}
