@@ -3,6 +3,8 @@ package observe_test
 import (
 	"context"
 	"crypto/tls"
+	"database/sql"
+	"errors"
 	"fmt"
 	"log"
 	"log/slog"
@@ -11,7 +13,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
@@ -209,7 +210,7 @@ func TestCloseLogsAnInvalidationThatIsStillRunning(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 				Mentions(t, n.client.Close(endedContext()), "still running")
 				if name == "Tagged.Invalidate" { // it is still reading its tags, and Close does not wait for readers
-					synctest.Wait()
+					time.Sleep(nearcache.DefaultRemoteTimeout)
 				}
 				wantLines(t, logs, "an invalidation is lost: Close", 1) // before the program can exit
 				Mentions(t, <-failure, "closed")
@@ -233,6 +234,27 @@ func TestDefaultLogIsSilentOnAHealthyRedis(t *testing.T) {
 		_ = n.cache.Invalidate(endedContext(), "last") // pending, and delivered by Close
 		_ = n.client.Close(endedContext())
 		wantLines(t, logs, "\n", 0)
+	})
+}
+
+// Only the first failure that no caller gets is logged, so a missing row must not count as one.
+func TestDefaultLogOmitsAMissingRowWhoseReaderHasLeft(t *testing.T) {
+	VirtualAlone(t, func(t *testing.T) {
+		logs, n := captureDefaultLog(t), openDefaultNode(t, nil)
+		failures := map[string]error{"missing": sql.ErrNoRows, "broken": errors.New("no such table")}
+		Check(t, n.cache.Close(t.Context()))
+		slow := StringCache(t, n.client, func(_ context.Context, key string) (string, error) {
+			time.Sleep(time.Second)
+			return "", failures[key]
+		})
+		for lines, key := range []string{"missing", "broken"} {
+			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			_, _ = slow.Get(ctx, key)
+			cancel()
+			time.Sleep(2 * time.Second)
+			wantLines(t, logs, "\n", lines)
+		}
+		wantLines(t, logs, "no such table", 1)
 	})
 }
 
