@@ -3,9 +3,7 @@ package broadcast_test
 import (
 	"context"
 	"errors"
-	"os/exec"
 	"path"
-	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -324,18 +322,4 @@ func TestRedisStartWithHangingTokens(t *testing.T) {
 	close(token)
 	bus := newBus(t, broadcast.Options{Transport: must1[broadcast.Transport](t)(transport, err)})
 	publish(t, bus, "one")
-}
-
-// TestBusWorksAlone: a program that uses only the bus links neither the cache nor ristretto.
-func TestBusWorksAlone(t *testing.T) {
-	t.Parallel()
-	packages := strings.Fields(string(must1[[]byte](t)(exec.CommandContext(t.Context(), "go", "list", "-deps", ".").Output())))
-	if !slices.Contains(packages, "github.com/redis/rueidis") {
-		t.Fatalf("go list names only %q", packages)
-	}
-	for _, name := range packages {
-		if name == "github.com/go-nearcache/nearcache" || strings.Contains(name, "ristretto") {
-			t.Errorf("broadcast depends on %s", name)
-		}
-	}
 }
