@@ -9,6 +9,8 @@
 //   - base.go has the connection options and Close.
 //   - router.go finds the primaries, and follows failovers and slot moves.
 //
+// Frames arrive in subscriberConn.handle (pubsub_conn.go), or in streamsTransport.read (streams_read.go).
+//
 // # Reconnecting
 //
 // Streams replay what a listener has missed. The steps are, in call order:
