@@ -48,7 +48,14 @@ func (g Gap) String() string {
 	if origin == "" {
 		origin = "any origin"
 	}
-	return fmt.Sprintf("%s (%s) on %q, %s, messages %d to %d", g.Reason, state, g.Topic, origin, g.From, g.To)
+	text := fmt.Sprintf("%s (%s) on %q, %s", g.Reason, state, g.Topic, origin)
+	switch {
+	case g.To != 0:
+		return fmt.Sprintf("%s, messages %d to %d", text, g.From, g.To)
+	case g.From != 0:
+		return fmt.Sprintf("%s, messages from %d", text, g.From)
+	}
+	return text
 }
 
 // A Reason is the cause of a [Gap].
