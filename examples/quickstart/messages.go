@@ -100,6 +100,7 @@ func (d *demo) openBus(ctx context.Context, redis rueidis.ClientOption, options 
 		return nil, err
 	}
 	options.Transport = transport
+	options.Logger = silent
 	bus, err := broadcast.New(options)
 	if err != nil {
 		return nil, errors.Join(err, transport.Close(ctx))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"html"
+	"log/slog"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -27,6 +28,9 @@ type node struct {
 	renders  atomic.Int64 // calls of renderPage
 }
 
+// silent replaces the default log, because the demo reports the outages that it causes.
+var silent = slog.New(slog.DiscardHandler)
+
 func openNode(
 	ctx context.Context, name string, redis rueidis.ClientOption, prefix string, database *data.Database,
 	tracing trace.TracerProvider,
@@ -37,6 +41,7 @@ func openNode(
 		Prefixes: []string{prefix}, // what Redis announces to this node
 
 		TracerProvider: tracing,
+		Logger:         silent,
 		RemoteTimeout:  5 * time.Second, // a demo may share a busy machine with its Redis; the default is 1 s
 	})
 	if err != nil {
