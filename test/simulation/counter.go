@@ -58,7 +58,7 @@ func (w *world) openCounter(n *node, options nearcache.Options) (err error) {
 func (w *world) newCounter(ctx context.Context, options nearcache.Options) (c counter, err error) {
 	c.options = options
 	if w.requiresBus() {
-		if c.bus, err = broadcast.New(broadcast.Options{Transport: w.counterNetwork.Transport()}); err != nil {
+		if c.bus, err = broadcast.New(busOptions(w.counterNetwork.Transport())); err != nil {
 			return c, err
 		}
 		options.Bus = c.bus

@@ -84,7 +84,7 @@ func (w *world) openNode(id int) (err error) {
 		if w.requiresBus() {
 			n.busRoute.Fencer, transport = transport.(broadcast.Fencer), n.busRoute
 		}
-		if n.bus, err = broadcast.New(broadcast.Options{Transport: transport}); err != nil {
+		if n.bus, err = broadcast.New(busOptions(transport)); err != nil {
 			return err
 		}
 		options.Bus = n.bus

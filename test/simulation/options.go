@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
 )
 
 const ms = time.Millisecond
@@ -271,4 +272,9 @@ func settingsOf(names []string) *settings {
 	}
 	s.config.LocalTTL = cmp.Or(s.config.LocalTTL, s.config.TTL)
 	return s
+}
+
+// busOptions returns the options of a bus that logs nothing, because the scenarios cause gaps on purpose.
+func busOptions(transport broadcast.Transport) broadcast.Options {
+	return broadcast.Options{Transport: transport, Logger: slog.New(slog.DiscardHandler)}
 }
