@@ -36,9 +36,9 @@ func TestRelaySkipsAHangingServer(t *testing.T) {
 			client := Open(t, OptionsFor(server))
 			cache := open(t, client, nearcache.Config[string]{Load: source.Load})
 			asRelay := relay.Delivering(t.Context())
-			waitOf := func(ctx context.Context) time.Duration {
+			waitOfRelay := func() time.Duration {
 				began := time.Now()
-				if err := client.Invalidate(ctx, Prefix+"7/1"); !errors.Is(err, nearcache.ErrPending) {
+				if err := client.Invalidate(asRelay, Prefix+"7/1"); !errors.Is(err, nearcache.ErrPending) {
 					t.Errorf("Invalidate returned %v", err)
 				}
 				return time.Since(began)
@@ -49,16 +49,18 @@ func TestRelaySkipsAHangingServer(t *testing.T) {
 
 			Check(t, server.Pause())
 			for range 2 { // one timeout is no evidence of an outage
-				waitOf(asRelay)
+				waitOfRelay()
 			}
 			for range 20 {
-				if wait := waitOf(asRelay); wait > 0 {
+				if wait := waitOfRelay(); wait > 0 {
 					t.Fatalf("the relay has waited for %v", wait)
 				}
 				time.Sleep(time.Second)
 			}
-			if waitOf(t.Context()) == 0 {
-				t.Error("the program's own invalidation was not sent")
+			// The wait shows nothing here, because the call may join a dial that times out in the same instant.
+			err = client.Invalidate(t.Context(), Prefix+"7/1")
+			if !errors.Is(err, nearcache.ErrPending) || !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("the program's own invalidation must time out, and become pending: %v", err)
 			}
 
 			Check(t, server.Resume())
