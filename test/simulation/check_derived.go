@@ -159,7 +159,8 @@ func (h *history) undisturbed(series []*computation) bool {
 			since = min(since, l.wanted())
 		}
 	}
-	if !h.redis || h.degraded() || h.affected(everyNode, since, to, harmful...) || bypasses || evicts || h.affected(first.node, from, to, bypassCache, bypassFleet) {
+	switched := h.affected(first.node, from, to, bypassCache, bypassFleet, bypassByClock)
+	if !h.redis || h.degraded() || h.affected(everyNode, since, to, harmful...) || bypasses || evicts || switched {
 		return false
 	}
 	if h.mayRememberCold(series[1], first) || h.mayBeCrowdedOut(first.node, from, to) || h.loadsBesideUnmarked(series) {

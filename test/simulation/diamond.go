@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -108,9 +109,24 @@ func checkComputedOnce(h *history) string {
 		if c.strict() && h.mayBeTainted(same[0]) {
 			most *= 2
 		}
-		if len(same) > most {
+		if len(same) > most+h.retriesAfter(same[:len(same)-1], c) {
 			return fmt.Sprintf("%v computed %+v %v", c, m.key, lists.Map(same, func(m *computation) span { return m.span }))
 		}
 	}
 	return ""
+}
+
+// maxRetries is how often a read computes again after a timeout that may be another caller's.
+const maxRetries = 2
+
+// retriesAfter counts the computations that a read may repeat. A request-scoped computation inherits its reader's
+// deadline, so any earlier timeout may be that of another caller. Only the outermost read retries.
+func (h *history) retriesAfter(earlier []*computation, outermost *call) int {
+	if !h.config.RequestScoped || outermost.deadline == 0 {
+		return 0
+	}
+	timedOut := lists.Filter(earlier, func(m *computation) bool {
+		return m.caller == outermost && errors.Is(m.err, context.DeadlineExceeded)
+	})
+	return min(len(timedOut), maxRetries)
 }
