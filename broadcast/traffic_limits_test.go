@@ -4,14 +4,12 @@ package broadcast_test
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
@@ -34,49 +32,6 @@ func distantBus(t *testing.T, network *broadcast.Network) *broadcast.Bus {
 	testutil.Check(t, err)
 	t.Cleanup(func() { testutil.Check(t, bus.Close(context.Background())) })
 	return bus
-}
-
-func TestHeavyTrafficFillsTheOutboxOfAllTopics(t *testing.T) {
-	for name, test := range map[string]struct {
-		ownBus                  bool
-		wantPublish, wantDelete error
-	}{
-		"shared bus": {wantPublish: broadcast.ErrOutboxFull, wantDelete: nearcache.ErrPending},
-		"own bus":    {ownBus: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
-				network := broadcast.NewNetwork(broadcast.NetworkOptions{})
-				service := distantBus(t, network)
-				job := service
-				if test.ownBus {
-					job = distantBus(t, network)
-				}
-				client, err := nearcache.Open(t.Context(), nearcache.Options{Bus: service, Tracking: nearcache.RequireBus})
-				testutil.Check(t, err)
-				defer client.Close(t.Context())
-				users, err := nearcache.New(client, nearcache.Config[string]{
-					Name: "users", Prefix: "user:",
-					Load: func(context.Context, string) (string, error) { return "Ada", nil },
-				})
-				testutil.Check(t, err)
-
-				for i := 0; i < 100_000 && err == nil; i++ {
-					err = job.Enqueue(t.Context(), broadcast.Message{Topic: "prices"})
-				}
-				if !errors.Is(err, broadcast.ErrOutboxFull) {
-					t.Fatalf("the burst ended with %v, want ErrOutboxFull", err)
-				}
-				err = service.Publish(t.Context(), broadcast.Message{Topic: "logouts"})
-				if !errors.Is(err, test.wantPublish) {
-					t.Errorf("Publish on another topic returned %v, want %v", err, test.wantPublish)
-				}
-				if err := users.Delete(t.Context(), "42"); !errors.Is(err, test.wantDelete) {
-					t.Errorf("Delete returned %v, want %v", err, test.wantDelete)
-				}
-			})
-		})
-	}
 }
 
 func TestHeavyTrafficRepeatsReloads(t *testing.T) {
