@@ -70,7 +70,8 @@ func openDefaultNode(t *testing.T, logger *slog.Logger) *defaultNode {
 func (n *defaultNode) serve(t *testing.T, period time.Duration, batch int) {
 	padding := strings.Repeat(".", 4096) // the queue of invalidations also has a limit in bytes
 	for end := time.Now().Add(period); time.Now().Before(end); time.Sleep(time.Second) {
-		keys := Numbered("secret key "+strconv.FormatInt(time.Now().Unix(), 10)+padding, batch)
+		// The hash tag spares rueidis a checksum of the padding at every retry.
+		keys := Numbered("{secret} key "+strconv.FormatInt(time.Now().Unix(), 10)+padding, batch)
 		Want(t, n.cache, keys[0], "secret value")
 		_ = n.cache.Invalidate(t.Context(), keys...) // pending or lost during an outage
 	}
