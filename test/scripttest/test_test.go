@@ -10,7 +10,7 @@ import (
 // broadcast, which has no tests itself.
 func smallLibrary(t *testing.T) (root string) {
 	root = t.TempDir()
-	for _, script := range []string{"test", "coverage", "goflags", "install", "modules"} {
+	for _, script := range []string{"test", "test-env", "flakes", "coverage", "goflags", "install", "modules"} {
 		write(t, filepath.Join(root, "scripts", script), read(t, "../../scripts/"+script), 0o755)
 	}
 	const header = `package p; import ("testing"; "example.com/m/broadcast"); `
