@@ -25,7 +25,7 @@ func TestFlakesNamesEachFailedTest(t *testing.T) {
 		t.Error("the command has passed")
 	}
 	for _, want := range []string{
-		`FAIL ./test/a TestOnce: 1 of \d+ runs, with GOMAXPROCS [1248]\n`,
+		`FAIL ./test/a TestOnce: at least 1 of \d+ runs, with GOMAXPROCS [1248]\n`,
 		`FAIL ./test/a TestExit: `,
 		regexp.QuoteMeta(`RUN='^TestOnce$' scripts/flakes 1m ./test/a`),
 		`3 of 3 tests ran, \d+ times in all; 2 of them failed`,
