@@ -162,14 +162,14 @@ func (h *history) needlessLoads() (all []repetition) {
 	}
 	for _, i := range h.sortedItems() {
 		loads := lists.Filter(h.items[i].loads, func(l *load) bool { return l.shared() && !h.mayBeExtra(l, i) })
-		stored := 0 // with NoMarkers, the earliest of overlapping loads stores its value, and so starts the TTL
+		stored := 0 // with NoMarkers, the overlapping load that ends first stores its value, and so starts the TTL
 		for n := 1; n < len(loads); n++ {
 			first, second := loads[n-1], loads[n]
 			if h.makesNeedless(first, second, i) && h.makesNeedless(loads[stored], second, i) {
 				all = append(all, repetition{i, first, second})
 			}
-			losesRace := h.mayRepeatUnmarked(first, second) && second.wanted() <= first.ended.at+h.margin()
-			if !losesRace {
+			races := h.mayRepeatUnmarked(first, second) && second.wanted() <= first.ended.at+h.margin()
+			if !races || second.ended.before(loads[stored].ended) {
 				stored = n
 			}
 		}
