@@ -397,7 +397,7 @@ func checkRefresh(h *history, r *read) string {
 	if h.onTransaction(r.call) { // it leaves the refresh to other readers
 		return ""
 	}
-	if h.config.RequestScoped && r.keys > 0 { // a batch makes only one refresh inside its call
+	if h.config.RequestScoped && (r.keys > 0 || h.mayJoinBatchFetch(r)) { // a batch makes only one refresh inside its call
 		return ""
 	}
 	if h.config.RequestScoped && (r.left || r.expired()) && r.took() <= h.margin() { // it has left before the loader could begin
@@ -435,6 +435,14 @@ func checkRefresh(h *history, r *read) string {
 		return "" // it waits for its turn, also behind refreshes whose lock another node gets
 	}
 	return fmt.Sprintf("the item was due at %v, and no refresh began", due)
+}
+
+// mayJoinBatchFetch reports whether a read may have waited for the fetch of a batch, which then has the refresh.
+func (h *history) mayJoinBatchFetch(r *read) bool {
+	return r.took() > 0 && slices.ContainsFunc(h.items[r.item].reads, func(batch *read) bool {
+		fetches := batch.began.before(r.ended) && r.began.at <= min(batch.began.at+h.margin(), batch.ended.at)
+		return batch.keys > 0 && batch.node == r.node && fetches
+	})
 }
 
 // checkEarlyRefresh is checkSingleLoad for a value that Set has stored: no load may come before the refresh point of the value's own TTL.
