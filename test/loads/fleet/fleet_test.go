@@ -69,7 +69,7 @@ func TestSourceAndEvents(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			s := threeReads()
 			test.change(&s)
-			log := run(t, s, fleet.CacheAside)
+			log := run(t, s, asideOnOneConnection)
 			got := log.Tally(0, fleet.Forever)
 			got.P99 = got.P99.Truncate(10 * ms) // the number of round trips varies
 			if got.Failed != test.failed || got.Rows != test.rows || got.P99 != test.p99 {
@@ -78,6 +78,13 @@ func TestSourceAndEvents(t *testing.T) {
 			}
 		})
 	}
+}
+
+// asideOnOneConnection keeps handshakes out of the reads. By default, rueidis picks one of several connections at
+// random, and dials it at its first use.
+func asideOnOneConnection(s service.Service, redis rueidis.ClientOption, load fleet.Loader) (fleet.Cache, error) {
+	redis.PipelineMultiplex = -1
+	return fleet.CacheAside(s, redis, load)
 }
 
 // Key 0 is healthy. Keys 1 and 2 hang, or are read on the sick node.
