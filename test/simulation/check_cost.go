@@ -23,6 +23,7 @@ const (
 func (h *history) awaited(r *read) (n int) {
 	// The read does not wait for other nodes while they load without a lease, or while it queues for a slot.
 	leasesWork := h.redis && h.calm(r.began.at, r.ended.at)
+	queued := h.queuedAt(r)
 	loads := lists.Filter(h.items[r.item].loads, func(l *load) bool {
 		// Under a limit, it may still have waited for the lease that it met at its start.
 		metLease := l.began.before(r.began) && l.ended.at <= r.ended.at
@@ -30,7 +31,7 @@ func (h *history) awaited(r *read) (n int) {
 		// Nested loads come first in the queue. So do earlier reads of a Tagged, which under other generations are reads of other keys.
 		// A read reaches the queue once it has its generations, so one that began a moment later may be earlier there.
 		ahead := h.config.MaxConcurrentLoads > 0 && l.caller != nil &&
-			(l.caller.inner && !r.inner || h.tagged && l.caller.began.at <= r.began.at+h.margin() && l != h.loadOf(r))
+			(l.caller.inner && !r.inner || h.tagged && l.caller.began.at <= queued+h.margin() && l != h.loadOf(r))
 		return l.shared() && !ahead && l.took() > 0 && visible && l.began.before(r.ended)
 	})
 	waits := slices.Concat(h.orphanedLeases(r), h.restoredLeases(r), lists.Map(loads, func(l *load) span { return l.span }))
@@ -55,6 +56,17 @@ func (h *history) awaited(r *read) (n int) {
 		n++
 	}
 	return n
+}
+
+// queuedAt returns when a read asks for a slot. It first waits for its node's running load, which may be too old.
+func (h *history) queuedAt(r *read) time.Duration {
+	queued := r.began.at
+	for _, l := range h.items[r.item].loads {
+		if l.node == r.node && l.began.before(r.began) {
+			queued = max(queued, l.ended.at)
+		}
+	}
+	return queued
 }
 
 // orphanedLeases returns the leases on a read's item whose holders have lost Redis during their loads.
@@ -107,10 +119,21 @@ func checkConvoy(h *history, r *read) string {
 	if h.mayLoseLeader(r) {
 		limit++
 	}
+	if h.metFailedBatch(r) {
+		limit += 2 // it starts over once: another node's lease, and its own load
+	}
 	if n := h.awaited(r); n > limit {
 		return fmt.Sprintf("it waited for %d loads, one after another", n)
 	}
 	return ""
+}
+
+// metFailedBatch reports whether a loader call with several keys has failed on the node of a read that waited.
+func (h *history) metFailedBatch(r *read) bool {
+	return slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
+		endedMeanwhile := r.began.before(l.ended) && l.ended.before(r.ended)
+		return l.node == r.node && len(l.rows) > 1 && l.outcome == failed && endedMeanwhile
+	})
 }
 
 // mayLoseLeader reports whether a read may have joined the flight of a request-scoped call that left before it could
