@@ -75,13 +75,21 @@ func TestLateReaderSkipsALoadThatLostItsLeaseAtOnce(t *testing.T) {
 	}
 }
 
-func TestLateReaderSharesALoadWhoseLeaseStands(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		n := startSlowLease(t, nearcache.RequireTracking, false)
-		time.Sleep(1500 * time.Millisecond)
-		Want(t, n.cache, "k", "old")
-		if loads := n.source.Loads.Load(); loads != 1 {
-			t.Errorf("%d loads, want 1", loads)
-		}
-	})
+func TestLateReaderSharesARecentEnoughLoad(t *testing.T) {
+	for name, test := range map[string]struct {
+		deletesLease bool
+		after        time.Duration
+	}{
+		"the lease stands": {after: 1500 * time.Millisecond},
+		"within the bound": {deletesLease: true},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			n := startSlowLease(t, nearcache.RequireTracking, test.deletesLease)
+			time.Sleep(test.after)
+			Want(t, n.cache, "k", "old")
+			if loads := n.source.Loads.Load(); loads != 1 {
+				t.Errorf("%d loads, want 1", loads)
+			}
+		})
+	}
 }
