@@ -14,34 +14,45 @@ import (
 
 const allCells = "all"
 
+// A selection says which services run.
+type selection struct {
+	first        uint64 // the first seed, of both the generated services and the mixes
+	seeds, mixes uint64 // how many
+	cells        string // see selectCells
+}
+
 func main() {
-	first := flag.Uint64("seed", 1, "the first seed")
-	count := flag.Uint64("seeds", 500, "the number of seeds; a single seed is shown in detail")
-	cells := flag.String("cells", "", "the cells of the capacity table: "+allCells+" or a regular expression")
+	var wanted selection
+	flag.Uint64Var(&wanted.first, "seed", 1, "the first seed")
+	flag.Uint64Var(&wanted.seeds, "seeds", 500, "the number of seeds; a single seed is shown in detail")
+	flag.Uint64Var(&wanted.mixes, "mixes", 0, "the number of mixes of readers")
+	flag.StringVar(&wanted.cells, "cells", "", "the cells of the capacity table: "+allCells+" or a regular expression")
 	subject := flag.String("subject", workingTree, "the side to judge: "+workingTree+" or a commit")
 	against := flag.String("against", "", "the other sides, with commas: commits, "+cacheAside+" and "+perRequest)
 	defaults := flag.Bool("defaults", false, "leave MaxOrphanedLoads and MaxConcurrentLoads at their defaults")
 	flag.Parse()
 
 	others := strings.FieldsFunc(*against, func(r rune) bool { return r == ',' })
-	if err := compare(*subject, others, seedSuite(*first, *count), *cells, *defaults); err != nil {
+	if err := compare(*subject, others, wanted, *defaults); err != nil {
 		fmt.Fprintln(os.Stderr, "loads:", err)
 		os.Exit(1)
 	}
 }
 
-func compare(subject string, others []string, seeds suite, cellPattern string, defaults bool) error {
+func compare(subject string, others []string, wanted selection, defaults bool) error {
 	releases := slices.DeleteFunc(slices.Clone(others), func(name string) bool { return !isRelease(name) })
-	cells, err := selectCells(cellPattern)
+	seeds := seedSuite(wanted.first, wanted.seeds)
+	cells, err := selectCells(wanted.cells)
+	judgesLimits := len(cells) > 0 || wanted.mixes > 0
 	switch {
 	case err != nil:
 		return err
-	case len(seeds.names) == 0 && len(cells) == 0:
-		return errors.New("-seeds must be at least 1, unless -cells is set")
+	case len(seeds.names) == 0 && !judgesLimits:
+		return errors.New("-seeds must be at least 1, unless -cells or -mixes is set")
 	case len(releases) == 0:
 		return errors.New("-against must name at least one commit")
-	case len(cells) > 0 && (defaults || !isRelease(subject)):
-		return errors.New("-cells judges the library's limits: omit it with -defaults, or if the subject is cache-aside")
+	case judgesLimits && (defaults || !isRelease(subject)):
+		return errors.New("-cells and -mixes judge the library's limits: omit them with -defaults, or for cache-aside")
 	}
 	w, err := openWorkshop()
 	if err != nil {
@@ -49,7 +60,7 @@ func compare(subject string, others []string, seeds suite, cellPattern string, d
 	}
 	defer w.close()
 
-	var seedFigures, cellFigures []figure
+	var seedFigures, cellFigures, mixFigures []figure
 	if len(seeds.names) > 0 {
 		if seedFigures, err = w.compareSeeds(subject, others, seeds, defaults); err != nil {
 			return err
@@ -60,7 +71,12 @@ func compare(subject string, others []string, seeds suite, cellPattern string, d
 			return err
 		}
 	}
-	figures := slices.Concat(seedFigures, cellFigures)
+	if wanted.mixes > 0 {
+		if mixFigures, err = w.compareMixes(subject, wanted.first, wanted.mixes); err != nil {
+			return err
+		}
+	}
+	figures := slices.Concat(seedFigures, cellFigures, mixFigures)
 	fmt.Print(describeFigures(figures))
 	if slices.ContainsFunc(figures, figure.missed) {
 		return errors.New("a required figure is missed")

@@ -24,7 +24,7 @@ type side struct {
 // A suite names the services that all sides run.
 type suite struct {
 	test  string // of package fleet
-	kind  string // "seeds" or "cells", which is also the test's flag for the names
+	kind  string // "seeds", "cells" or "mixes", which is also the test's flag for the names
 	names []string
 }
 

@@ -3,6 +3,7 @@ package fleet_test
 import (
 	"encoding/json"
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,11 +20,12 @@ import (
 var (
 	seeds    = flag.String("seeds", "1,3,4", "the seeds to run, with commas")
 	cells    = flag.String("cells", "derived-flushed-varying-0.7", "the cells to run, with commas")
+	mixes    = flag.String("mixes", "mix-1-0", "the mixes to run, with commas")
 	sideName = flag.String("side", "", "cache-aside or per-request; any other name runs the library")
 	defaults = flag.Bool("defaults", false, "leave the limits of loads at their defaults")
 	always   = flag.Bool("always-invalidates", false, "invalidate even after a write that got no connection")
 	recovery = flag.Bool("recovery", false, "also run each seed without its event")
-	results  = flag.String("results", "", "the folder that gets a file NAME.json for each seed or cell")
+	results  = flag.String("results", "", "the folder that gets a file NAME.json for each seed, cell or mix")
 	trace    = flag.String("trace", "", "the file that gets the calls and queries of the last seed or cell")
 )
 
@@ -92,6 +94,36 @@ func TestCells(t *testing.T) {
 			writeResult(t, name, result)
 		})
 	}
+}
+
+// TestMixes is the same program for the mixes of readers.
+func TestMixes(t *testing.T) {
+	side := fleet.Limited
+	if *sideName == "per-request" {
+		side = fleet.Pooled
+	}
+	for name := range strings.SplitSeq(*mixes, ",") {
+		var seed uint64
+		var round int
+		if _, err := fmt.Sscanf(name, service.MixName, &seed, &round); err != nil {
+			t.Fatalf("there is no mix %q: %v", name, err)
+		}
+		t.Run(name, func(t *testing.T) {
+			result := runMix(t, service.GenerateMix(seed, round), side)
+			if result.PeakLoads == 0 {
+				t.Error("no query has run")
+			}
+			if *results != "" {
+				writeResult(t, name, result)
+			}
+		})
+	}
+}
+
+func runMix(t *testing.T, m service.Mix, side fleet.MixSide) (result service.Result) {
+	t.Helper()
+	virtualtime.Test(t, func(t *testing.T) { result = fleet.RunMix(t, m, side) })
+	return result
 }
 
 func run(t *testing.T, s service.Service, side fleet.Side) (log *fleet.Log) {

@@ -2,10 +2,11 @@ package service
 
 import "time"
 
-// A Result is what one side made of one seed or cell. The sides are separate programs, and exchange results as JSON.
+// A Result is what one side made of one seed, cell or mix. The sides are separate programs, which exchange JSON.
 type Result struct {
-	Seed uint64 // 0 for a cell
+	Seed uint64 // 0 for a cell or a mix
 	Tally
+	Classes  []Tally        // the reads of each class of a mix
 	Timeline []Tally        // by the start of each read and query, in equal parts of Traffic.Length
 	Failures map[string]int // failed reads by cause
 	Leaks    []string       // the stack of each goroutine of the library that outlived Close
