@@ -76,8 +76,7 @@ type Config[K comparable, V any] struct {
 	// computations that the node misses its heartbeats, and stops caching. Start with 8 * GOMAXPROCS. A computation
 	// keeps its turn while it waits for I/O, so add the number that wait at once at peak traffic.
 	//
-	// Give the reads a deadline. In an overload, a free turn then goes to a reader that can still get its result. If
-	// readers are only cancelled, almost all of them fail.
+	// Computations start in order of arrival, and by lot while the queue is too long for its readers.
 	//
 	// A read with the context of a Compute or a loader needs no turn, so set the limit on the caches that requests
 	// read. Neither does a read whose transaction the inputs' loaders are known to use.

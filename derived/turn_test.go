@@ -91,7 +91,6 @@ func TestTheReadersOfAKeyShareOneTurn(t *testing.T) {
 		wantElapsed(t, began, time.Second/2)
 		wantAnswer(t, second, "shared")
 		wantAnswer(t, third, "shared")
-		wantElapsed(t, began, 2*time.Second)
 		wantAnswer(t, last, "last")
 		wantElapsed(t, began, 3*time.Second)
 		if stats := pages.Stats(); stats.Computations != 3 {

@@ -38,6 +38,10 @@ var regressions = map[string]pace{
 
 	// Flights whose callers had left waited for one load after the other.
 	"RequestScoped/db_hangs": {period: 18 * time.Second},
+
+	// In a lasting overload of overlapping batches, loads without readers waited for a draw that seldom reached them.
+	"overload/healthy": {gap: 10 * time.Millisecond},
+	"overload/db_slow": {gap: 20 * time.Millisecond},
 }
 
 // slowToSettle are the pairs whose waiting loads pile up for longer than defaultPeriod. Their number then stays level.

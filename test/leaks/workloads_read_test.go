@@ -62,6 +62,7 @@ var readWorkloads = []workload{
 	reading("hasty_feed", batches(onRedis, config{}, feedKeys)).within(hasty),
 	reading("hasty_limit", overloadedLimit).within(hasty),
 	reading("hasty_RetryAfter", batches(onRedis, retryAfter, hotKeys)).within(hasty),
+	reading("overload", overloadedLimit).within(time.Second),
 	reading("cancelled", cancelledBatches).needing(haste),
 	reading("no_deadline", withoutDeadline).needing(haste),
 

@@ -69,11 +69,13 @@ func knownGap(c service.Cell) (g gap, known bool) {
 	case slow && c.Workload == service.Nested:
 		return gap{"round trips of two caches use up the deadline", 0}, true
 	case slow && c.Workload == service.Derived:
-		return gap{"a computation keeps its turn during round trips", 8}, true
+		return gap{"a computation keeps its turn during round trips", 5}, true
 	case slow && c.QueryTimes != service.Quick:
 		return gap{"a load keeps its slot while it takes its lease", 35}, true
 	case c.QueryTimes == service.Varying && c.Demand > 1:
-		return gap{"long queries get a slot too late, and keep it", 60}, true
+		return gap{"long queries keep their slots as orphans", 75}, true
+	case (c.Workload == service.Nested || c.Workload == service.Derived) && c.Demand > 1:
+		return gap{"the inner load of a cancelled load goes on as an orphan", 85}, true
 	default:
 		return gap{}, false
 	}

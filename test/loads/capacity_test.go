@@ -25,13 +25,14 @@ func passes(t table) bool { return !slices.ContainsFunc(t.figures(), figure.miss
 func TestCellIsLostByOneFurtherFailure(t *testing.T) {
 	for name, mayFail := range map[string]int{
 		"single-down-constant-1.3":   550,
-		"derived-healthy-constant-3": 550,
-		"nested-flushed-constant-3":  550,
+		"derived-down-constant-0.7":  550,
+		"derived-healthy-constant-3": 575,
+		"nested-flushed-constant-3":  575,
 		"batch-healthy-varying-0.7":  550,
 		"single-slow-quick-1.3":      550,
-		"single-down-varying-1.3":    700,
+		"single-down-varying-1.3":    625,
 		"batch-slow-constant-3":      825,
-		"derived-slow-varying-3":     960,
+		"derived-slow-varying-3":     975,
 	} {
 		if !passes(oneCell(t, name, failing(mayFail))) {
 			t.Errorf("%s is lost with %d failures", name, mayFail)

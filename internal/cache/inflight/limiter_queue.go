@@ -2,58 +2,95 @@ package inflight
 
 import (
 	"container/list"
-
-	"github.com/go-nearcache/nearcache/localcache"
+	"math/rand/v2"
 )
 
-// A ticketQueue holds the waiting tickets of one priority. The next slot goes to the oldest ticket whose reader still
-// has enough time, or else to the newest ticket. In plain FIFO order, an overload would fail almost every read:
+// A ticketQueue holds the waiting tickets of one priority. They get their slots in the order of their arrival. While
+// the queue is too long for the last reader that gave up, they are drawn by lot instead, as in database/sql's pool.
 //
-//  1. The queue grows until the oldest reader has waited for nearly its whole timeout.
-//  2. That reader gets the slot, and times out during its load.
-//  3. The load is cancelled as an orphan, and the slot goes to a reader that has waited just as long.
+// Each order alone fails reads that the other answers:
 //
-// A ticket is passed over only once, so the cost of a slot does not depend on the length of the queue.
+//   - In an overload, the oldest ticket's reader is about to leave, so almost every read fails. So does every hurried
+//     read behind the backlog of a job.
+//   - A draw leaves a few unlucky tickets waiting, although a burst or a pool of workers would fit.
+//
+// An unlucky ticket has seen more slots go by than the queue is long, so the loss of its reader ends the draw.
+// Otherwise a draw would sustain itself in a queue that never empties.
 type ticketQueue struct {
-	waiting    list.List // of *Ticket, oldest first
-	passedOver list.List // of *Ticket, oldest first; all are older than the waiting tickets
+	draw draw
+	line list.List // of *Ticket, oldest first; they are newer than the tickets in the draw, and wait behind those
+	size int       // the tickets in both
+
+	served int64 // how many tickets have got a slot
+
+	// tooLong is how many waiting and running loads are too many for the last reader that gave up. It is 0 if no reader
+	// has given up since the queue was empty.
+	tooLong int64
 }
 
-func (q *ticketQueue) len() int { return q.waiting.Len() + q.passedOver.Len() }
+func (q *ticketQueue) losing() bool { return q.tooLong > 0 }
 
-func (q *ticketQueue) push(t *Ticket) { t.place = q.waiting.PushBack(t) }
+// lots counts one lot for each ticket in the line.
+func (q *ticketQueue) lots() uint64 { return q.draw.lots + uint64(q.line.Len()) }
+
+func (q *ticketQueue) push(t *Ticket) {
+	t.state = inLine
+	t.linePlace = q.line.PushBack(t)
+	t.servedBefore = q.served
+	q.size++
+}
 
 func (q *ticketQueue) remove(t *Ticket) {
-	q.waiting.Remove(t.place) // a list ignores the elements of another list
-	q.passedOver.Remove(t.place)
-	t.place = nil
+	if t.state == inLine {
+		q.line.Remove(t.linePlace)
+	} else {
+		q.draw.remove(t)
+	}
+	q.size--
+	if q.size == 0 {
+		q.tooLong = 0
+	}
 }
 
-// pop removes the ticket that gets the next slot. The queue must not be empty.
-func (q *ticketQueue) pop(now localcache.Instant, usual *usualDurations) *Ticket {
-	for q.waiting.Len() > 0 {
-		oldest := ticketAt(q.waiting.Front())
-		if oldest.deadline == 0 || oldest.deadline.Sub(now) >= usual.needed(oldest.class) {
-			break
-		}
-		q.waiting.Remove(oldest.place)
-		oldest.place = q.passedOver.PushBack(oldest)
+// pop removes the ticket that gets the next slot, while other loads of its priority are running. The queue must not be
+// empty.
+func (q *ticketQueue) pop(running int, random *rand.PCG) (t *Ticket) {
+	loads := int64(q.size + running + 1) // with the load that has just ended
+	if q.losing() && loads >= q.tooLong {
+		q.moveLineToDraw()
 	}
-	t := ticketAt(q.next(now))
+	if q.draw.lots > 0 {
+		t = q.draw.ownerOf(random.Uint64() % q.draw.lots)
+	} else {
+		t = ticketAt(q.line.Front())
+	}
 	q.remove(t)
+	q.served++
+	t.passed = q.served - t.servedBefore + int64(running)
 	return t
 }
 
-func (q *ticketQueue) next(now localcache.Instant) *list.Element {
-	// A ticket outlasts its deadline only if later readers share its load. Their deadlines are unknown, so the ticket
-	// gets its place back. Otherwise a hot key could starve.
-	if oldest := q.passedOver.Front(); oldest != nil && ticketAt(oldest).deadline < now {
-		return oldest
+// moveLineToDraw moves each ticket only once, so the cost of a slot does not depend on the length of the queue.
+func (q *ticketQueue) moveLineToDraw() {
+	for q.line.Len() > 0 {
+		t := ticketAt(q.line.Front())
+		q.line.Remove(t.linePlace)
+		t.state = inDraw
+		q.draw.add(t)
 	}
-	if q.waiting.Len() > 0 {
-		return q.waiting.Front()
+}
+
+// lose records that a reader has given up on a ticket, which waits or holds its slot. That reader had time for the
+// loads that were served meanwhile, and for no more. If its own load is slower than those, even the queue that it has
+// passed was too long.
+func (q *ticketQueue) lose(t *Ticket) {
+	if q.size == 0 {
+		return
 	}
-	return q.passedOver.Back()
+	q.tooLong = q.served - t.servedBefore + 1
+	if t.state == holding {
+		q.tooLong = min(q.tooLong, t.passed)
+	}
 }
 
 func ticketAt(place *list.Element) *Ticket { return place.Value.(*Ticket) }

@@ -13,8 +13,8 @@ func granted(t *Ticket) bool {
 
 func TestLimiterGrantsByPriorityThenInOrder(t *testing.T) {
 	l := Limiter{Max: 1}
-	holder := l.Request(Background, 0)
-	background, first, second, nested := l.Request(Background, 0), l.Request(Foreground, 0), l.Request(Foreground, 0), l.Request(Nested, 0)
+	holder := l.Request(Background)
+	background, first, second, nested := l.Request(Background), l.Request(Foreground), l.Request(Foreground), l.Request(Nested)
 	for i, next := range []*Ticket{nested, first, second, background} {
 		if granted(next) || l.Queued() != 4-i {
 			t.Fatalf("ticket %d before its turn: granted %v, %d queued", i, granted(next), l.Queued())
@@ -29,7 +29,7 @@ func TestLimiterGrantsByPriorityThenInOrder(t *testing.T) {
 
 func TestLeavingTheQueueFreesNoSlot(t *testing.T) {
 	l := Limiter{Max: 1}
-	holder, leaver, next := l.Request(Foreground, 0), l.Request(Foreground, 0), l.Request(Foreground, 0)
+	holder, leaver, next := l.Request(Foreground), l.Request(Foreground), l.Request(Foreground)
 	if leaver.Release(); granted(next) {
 		t.Fatal("two calls hold the only slot")
 	}
@@ -40,10 +40,10 @@ func TestLeavingTheQueueFreesNoSlot(t *testing.T) {
 
 func TestBlockedLoaderLendsItsSlotToNestedLoadsOnly(t *testing.T) {
 	l := Limiter{Max: 1}
-	l.Request(Foreground, 0)
-	user := l.Request(Foreground, 0)
+	l.Request(Foreground)
+	user := l.Request(Foreground)
 	l.block(1)
-	first, second := l.Request(Nested, 0), l.Request(Nested, 0)
+	first, second := l.Request(Nested), l.Request(Nested)
 	if granted(user) || !granted(first) || granted(second) {
 		t.Fatalf("granted: user %v, nested %v and %v; want only the first nested load", granted(user), granted(first), granted(second))
 	}
@@ -51,7 +51,7 @@ func TestBlockedLoaderLendsItsSlotToNestedLoadsOnly(t *testing.T) {
 
 // takeAll requests slots until a ticket must wait.
 func takeAll(l *Limiter, priority Priority) (holders []*Ticket, waiting *Ticket) {
-	for waiting = l.Request(priority, 0); granted(waiting); waiting = l.Request(priority, 0) {
+	for waiting = l.Request(priority); granted(waiting); waiting = l.Request(priority) {
 		holders = append(holders, waiting)
 	}
 	return holders, waiting
@@ -76,7 +76,7 @@ func TestBackgroundLoadsLeaveAQuarterOfTheSlots(t *testing.T) {
 func TestBackgroundLoadTakesTheLastSlotBesideReaders(t *testing.T) {
 	l := Limiter{Max: 8}
 	for range 7 {
-		l.Request(Foreground, 0)
+		l.Request(Foreground)
 	}
 	if refreshes, _ := takeAll(&l, Background); len(refreshes) != 1 {
 		t.Errorf("refreshes got %d slots, want 1", len(refreshes))

@@ -54,6 +54,24 @@ func (s *shedder) surplus() *CountedCall {
 	return s.orphans[limit]
 }
 
+// isHopeless reports whether a call must end with its last reader, because it has spent most of its time waiting for a
+// slot, and other loads still wait. Orphans exist for slow items, but this call was only late. In an overload, such
+// orphans would always hold some slots.
+//
+// A user who has raised the limit has said that loads outlast their readers, so no call is hopeless then.
+func (s *shedder) isHopeless(c *CountedCall) bool {
+	if c.Background || s.coupled || s.limit > DefaultMaxOrphans {
+		return false
+	}
+	return c.Slot.isLate(c.wantedAt) || c.Call.nested.oldest().isLate(c.wantedAt)
+}
+
+func (s *shedder) cancel(c *CountedCall) {
+	s.shed++
+	c.cancelled = true
+	c.Cancel()
+}
+
 // judge records the end of a call, and returns a method of the Advisor to call, or nil.
 //
 // It turns the limit off for good if a cancellation has probably failed this call too:

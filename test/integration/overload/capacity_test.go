@@ -135,7 +135,7 @@ func TestOverloadFailsOnlyTheExcess(t *testing.T) {
 	}
 }
 
-// The estimate of a load's duration is far too high after a slow period. That must not fail a burst that fits.
+// A slow period leaves nothing behind that could fail a burst that fits.
 func TestBurstFitsAfterASlowPeriod(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		n := newLimitedNode(t, 950*time.Millisecond)
@@ -176,18 +176,19 @@ func TestSlowLoadsOfAJobDoNotMakeARequestLookLate(t *testing.T) {
 	})
 }
 
-func TestReaderWithoutADeadlineKeepsItsPlace(t *testing.T) {
+// As in a pool, the reader waits until its lot is drawn. That takes 1.5 s on average.
+func TestReaderWithoutADeadlineIsAnsweredDuringAnOverload(t *testing.T) {
 	for name, open := range limitedCaches {
 		RunVirtual(t, name, func(t *testing.T) {
 			cache := open(newLimitedNode(t, 200*time.Millisecond), t)
 			var overload sync.WaitGroup
 			defer overload.Wait()
-			overload.Go(func() { demand{perSecond: 100, lasts: 8 * time.Second}.run(t, cache) })
+			overload.Go(func() { demand{perSecond: 100, lasts: 20 * time.Second}.run(t, cache) })
 			time.Sleep(4 * time.Second)
 			began := time.Now()
 			Check(t, errorOf(cache.Get(t.Context(), "patient")))
-			if took := time.Since(began); took > 1300*time.Millisecond {
-				t.Errorf("the read took %v, so later readers have overtaken it", took)
+			if took := time.Since(began); took > 15*time.Second {
+				t.Errorf("the read took %v, so later readers have starved it", took)
 			}
 		})
 	}

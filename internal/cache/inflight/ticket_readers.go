@@ -1,0 +1,124 @@
+package inflight
+
+import (
+	"container/list"
+	"sync"
+
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// A queue needs two facts about a ticket's readers: how many there are, and when one gives up. ReaderCounts reports
+// both to the ticket of the reader's key, and to the tickets of the nested loads that the key's loader waits for.
+//
+// The order of the locks is ReaderCounts, nestedTickets, Limiter.
+
+// Follow connects a ticket with the readers of its keys until its Release. outer is the loader call whose read needs the
+// slot, or nil. The ticket must have Waited.
+func (t *Ticket) Follow(readers *ReaderCounts, keys []localcache.Key, outer *Call) {
+	t.unfollow = append(t.unfollow, readers.addTicket(t, keys))
+	for ; outer != nil; outer = outer.parent {
+		t.unfollow = append(t.unfollow, outer.nested.add(t))
+	}
+}
+
+func (t *Ticket) stopFollowing() {
+	if !t.Waited() {
+		return
+	}
+	for _, unfollow := range t.unfollow {
+		unfollow()
+	}
+	t.unfollow = nil
+}
+
+// addTicket makes t the ticket of those keys that have none. One ticket is enough, because the key's other flights
+// share its load.
+func (rc *ReaderCounts) addTicket(t *Ticket, keys []localcache.Key) (remove func()) {
+	rc.change(keys, func(counts *keyCounts) {
+		if counts.ticket == nil {
+			counts.ticket = t
+			t.raise(rankOf(counts.waiting))
+		}
+	})
+	return func() {
+		rc.change(keys, func(counts *keyCounts) {
+			if counts.ticket == t {
+				counts.ticket = nil
+			}
+		})
+	}
+}
+
+// raiseTickets gives the tickets that a key's readers wait for the lots of those readers.
+func (counts *keyCounts) raiseTickets() {
+	rank := rankOf(counts.waiting)
+	counts.ticket.raise(rank)
+	for _, c := range counts.calls {
+		c.Call.nested.raise(rank)
+	}
+}
+
+// giveUp tells the queues that a reader leaves without the results of some keys. It reports whether slots are scarce:
+// loads of this cache wait for one, or a nested load for those keys has had to.
+func (rc *ReaderCounts) giveUp(keys []localcache.Key) (scarce bool) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	for _, key := range keys {
+		counts := rc.byKey[key]
+		counts.ticket.Lose()
+		for _, c := range counts.calls {
+			if nested := c.Call.nested.oldest(); nested != nil {
+				nested.Lose()
+				scarce = true
+			}
+		}
+	}
+	return scarce || rc.shedder.slots.Queued() > 0
+}
+
+// nestedTickets are the tickets of a loader call's nested loads that have found no free slot.
+type nestedTickets struct {
+	mu      sync.Mutex
+	rank    int        // for the most readers that the call has had at once
+	tickets *list.List // of *Ticket, oldest first; nil in most calls
+}
+
+func (n *nestedTickets) add(t *Ticket) (remove func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.tickets == nil {
+		n.tickets = list.New()
+	}
+	place := n.tickets.PushBack(t)
+	t.raise(n.rank)
+	return func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.tickets.Remove(place)
+	}
+}
+
+func (n *nestedTickets) raise(rank int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if rank <= n.rank {
+		return
+	}
+	n.rank = rank
+	if n.tickets == nil {
+		return
+	}
+	for place := n.tickets.Front(); place != nil; place = place.Next() {
+		ticketAt(place).raise(rank)
+	}
+}
+
+// oldest returns the ticket that has held up the call for longest, or nil.
+func (n *nestedTickets) oldest() *Ticket {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.tickets == nil || n.tickets.Len() == 0 {
+		return nil
+	}
+	return ticketAt(n.tickets.Front())
+}
