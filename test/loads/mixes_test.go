@@ -38,6 +38,20 @@ func TestOneClassLosesAMix(t *testing.T) {
 	}
 }
 
+func TestKnownGapCoversOnlyDirectReadersThatAreNotStarved(t *testing.T) {
+	lostBesideNestedLoads := func(path service.Path, failed int) bool {
+		c := failingBesideAPool(failed)
+		c.mix.Classes[0].Path, c.mix.Classes[1].Path = service.Input, path
+		return c.lost()
+	}
+	if lostBesideNestedLoads(service.Direct, 800) || !lostBesideNestedLoads(service.Direct, 801) {
+		t.Error("direct readers need a quarter of the pool's successful reads")
+	}
+	if !lostBesideNestedLoads(service.OuterLoader, 301) {
+		t.Error("the gap covers nested readers")
+	}
+}
+
 func TestMixNearAThresholdRunsAgain(t *testing.T) {
 	for failed, want := range map[int]int{250: 1, 270: maxRounds, 400: maxRounds, 500: 2} {
 		c := failingBesideAPool(failed)

@@ -26,12 +26,11 @@ type ticketQueue struct {
 	// tooLong is how many waiting and running loads are too many for the last reader that gave up. It is 0 if no reader
 	// has given up since the queue was empty.
 	tooLong int64
+
+	random rand.PCG // unseeded, so that tests are repeatable
 }
 
 func (q *ticketQueue) losing() bool { return q.tooLong > 0 }
-
-// lots counts one lot for each ticket in the line.
-func (q *ticketQueue) lots() uint64 { return q.draw.lots + uint64(q.line.Len()) }
 
 func (q *ticketQueue) push(t *Ticket) {
 	t.state = inLine
@@ -54,13 +53,13 @@ func (q *ticketQueue) remove(t *Ticket) {
 
 // pop removes the ticket that gets the next slot, while other loads of its priority are running. The queue must not be
 // empty.
-func (q *ticketQueue) pop(running int, random *rand.PCG) (t *Ticket) {
+func (q *ticketQueue) pop(running int) (t *Ticket) {
 	loads := int64(q.size + running + 1) // with the load that has just ended
 	if q.losing() && loads >= q.tooLong {
 		q.moveLineToDraw()
 	}
 	if q.draw.lots > 0 {
-		t = q.draw.ownerOf(random.Uint64() % q.draw.lots)
+		t = q.draw.ownerOf(q.random.Uint64() % q.draw.lots)
 	} else {
 		t = ticketAt(q.line.Front())
 	}

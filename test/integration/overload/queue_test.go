@@ -24,7 +24,7 @@ func TestLoadLeavesTheQueueWithItsLastReader(t *testing.T) {
 		for i, want := range []int{1, 0} {
 			<-readers[i]
 			synctest.Wait()
-			if got := int(client.Stats().Caches["items"].LoadsQueued); got != want {
+			if got := client.Stats().Caches["items"].LoadsQueued; got != want {
 				t.Errorf("%d loads are queued after reader %d has left, want %d", got, i, want)
 			}
 		}

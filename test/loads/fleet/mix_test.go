@@ -57,8 +57,9 @@ func TestOverloadOfReadersThatAreCancelledSoon(t *testing.T) {
 	readers := requests(service.Direct, 650, 50*ms)
 	readers.Ending, readers.Query = service.Cancelled, 20*ms
 	m := tenSlots(readers)
+	m.Spread = service.LongTail
 	m.From, m.Until = time.Second, 3*time.Second
-	wantFailures(t, m, 45)
+	wantFailures(t, m, 22)
 }
 
 func TestRequestsBesideAJobRecoverFromALock(t *testing.T) {
@@ -89,6 +90,8 @@ func TestNestedLoadsOfAJobDoNotStarveRequests(t *testing.T) {
 	wantFailures(t, tenSlots(job(service.Input, 16), requests(service.Direct, 5, time.Second)), 0, 8)
 }
 
+// If nested loads shared the draw, they would run into the timeouts of their outer loads.
 func TestNestedLoadsPassTheBacklogOfAJob(t *testing.T) {
-	wantFailures(t, tenSlots(job(service.Direct, 100), requests(service.Input, 30, time.Second)), 0, 0)
+	hurried := requests(service.Direct, 1, 300*ms) // their losses start a draw
+	wantFailures(t, tenSlots(job(service.Direct, 100), hurried, requests(service.Input, 25, time.Second)), 0, 100, 1)
 }

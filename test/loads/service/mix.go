@@ -52,6 +52,9 @@ const (
 	Computation Path = "of computations" // under MaxConcurrentComputations, so no other path shares the limit
 )
 
+// IsNested reports whether the loads of the class are nested in another loader or a Compute.
+func (c Class) IsNested() bool { return c.Path == OuterLoader || c.Path == Input }
+
 // An Ending says how a reader gives up.
 type Ending string
 
