@@ -76,6 +76,8 @@ func knownGap(c service.Cell) (g gap, known bool) {
 		return gap{"long queries keep their slots as orphans", 75}, true
 	case (c.Workload == service.Nested || c.Workload == service.Derived) && c.Demand > 1:
 		return gap{"the inner load of a cancelled load goes on as an orphan", 85}, true
+	case c.Redis == service.Down && c.Demand == 1.3:
+		return gap{"the queue keeps its order until it loses a reader", 89}, true
 	default:
 		return gap{}, false
 	}

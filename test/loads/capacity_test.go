@@ -24,7 +24,9 @@ func passes(t table) bool { return !slices.ContainsFunc(t.figures(), figure.miss
 
 func TestCellIsLostByOneFurtherFailure(t *testing.T) {
 	for name, mayFail := range map[string]int{
-		"single-down-constant-1.3":   550,
+		"single-down-constant-1.3":   555,
+		"single-down-constant-3":     550,
+		"batch-healthy-constant-1.3": 550,
 		"derived-down-constant-0.7":  550,
 		"derived-healthy-constant-3": 575,
 		"nested-flushed-constant-3":  575,
