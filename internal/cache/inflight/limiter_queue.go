@@ -82,6 +82,9 @@ func (q *ticketQueue) moveLineToDraw() {
 // lose records that a reader has given up on a ticket, which waits or holds its slot. That reader had time for the
 // loads that were served meanwhile, and for no more. If its own load is slower than those, even the queue that it has
 // passed was too long.
+//
+// If its loader has read several items in turn, the longest of those waits counts. The last wait is often short, so an
+// unlucky reader would look hurried, and keep up the draw.
 func (q *ticketQueue) lose(t *Ticket) {
 	if q.size == 0 {
 		return
@@ -90,6 +93,7 @@ func (q *ticketQueue) lose(t *Ticket) {
 	if t.state == holding {
 		q.tooLong = min(q.tooLong, t.passed)
 	}
+	q.tooLong = max(q.tooLong, t.passedEarlier)
 }
 
 func ticketAt(place *list.Element) *Ticket { return place.Value.(*Ticket) }

@@ -34,9 +34,10 @@ type queueing struct {
 
 	queuedAt, grantedAt localcache.Instant
 
-	servedBefore int64 // ticketQueue.served at queuedAt
-	passed       int64 // the loads that were ahead of it or running, and its own; set at grantedAt
-	lost         bool  // a reader has given up
+	servedBefore  int64 // ticketQueue.served at queuedAt
+	passed        int64 // the loads that were ahead of it or running, and its own; set at grantedAt
+	passedEarlier int64 // the most that an earlier ticket of its outer calls has passed in the same queue
+	lost          bool  // a reader has given up
 
 	unfollow []func() // see Follow
 }
@@ -53,7 +54,6 @@ func (t *Ticket) Release() {
 	if t == nil {
 		return
 	}
-	t.stopFollowing()
 	t.limiter.change(func() {
 		if t.isQueued() {
 			t.queue().remove(t)
@@ -62,6 +62,7 @@ func (t *Ticket) Release() {
 		}
 		t.state = released
 	})
+	t.stopFollowing()
 }
 
 // Lose tells the ticket's queue that a reader has given up. Only the first reader counts, because later ones have not
@@ -95,6 +96,18 @@ func (t *Ticket) raise(rank int) {
 		t.rank = rank
 	}
 }
+
+// comeAfter records that an outer call of the ticket has already waited with an earlier one, which may be nil.
+func (t *Ticket) comeAfter(earlier *Ticket) {
+	if !t.sharesQueue(earlier) {
+		return
+	}
+	t.limiter.mu.Lock()
+	defer t.limiter.mu.Unlock()
+	t.passedEarlier = max(t.passedEarlier, earlier.passed)
+}
+
+func (t *Ticket) sharesQueue(other *Ticket) bool { return other != nil && other.queue() == t.queue() }
 
 // isLate reports whether the ticket was queued for most of the time since an earlier instant, and other tickets still
 // wait. It may be called on nil.

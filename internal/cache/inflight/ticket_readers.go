@@ -81,6 +81,7 @@ type nestedTickets struct {
 	mu      sync.Mutex
 	rank    int        // for the most readers that the call has had at once
 	tickets *list.List // of *Ticket, oldest first; nil in most calls
+	slowest *Ticket    // the released ticket that has passed the most loads, in the queue of the last one; may be nil
 }
 
 func (n *nestedTickets) add(t *Ticket) (remove func()) {
@@ -91,10 +92,14 @@ func (n *nestedTickets) add(t *Ticket) (remove func()) {
 	}
 	place := n.tickets.PushBack(t)
 	t.raise(n.rank)
+	t.comeAfter(n.slowest)
 	return func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		n.tickets.Remove(place)
+		if !t.sharesQueue(n.slowest) || t.passed > n.slowest.passed {
+			n.slowest = t
+		}
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -34,7 +35,10 @@ func Pooled(t *testing.T, m service.Mix, load Loader) MixReader {
 		cached.Store(keys[0], true)
 		return nil
 	}
-	return func(ctx context.Context, _ service.Path, keys []string) error {
+	return func(ctx context.Context, path service.Path, keys []string) error {
+		if path != service.Direct {
+			return inTurn(keys, func(key string) error { return get(ctx, key) })
+		}
 		if m.LoadMany {
 			return get(ctx, keys...)
 		}
@@ -46,6 +50,15 @@ func Pooled(t *testing.T, m service.Mix, load Loader) MixReader {
 		queries.Wait()
 		return errors.Join(failures...)
 	}
+}
+
+func inTurn(keys []string, get func(key string) error) error {
+	for _, key := range keys {
+		if err := get(key); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Limited is the MixSide of the library, with Redis 1 ms away. Like the pool's queries, its loads never time out.
@@ -61,9 +74,9 @@ func Limited(t *testing.T, m service.Mix, load Loader) MixReader {
 	}
 	outer := nearcache.Config[string]{
 		Name: "outer", Prefix: secondPrefix, Codec: nearcache.String(), TTL: time.Hour, LoadTimeout: patience,
-		Load: n.readItem,
+		Load: n.readInputs,
 	}
-	pages := derived.Config[string, string]{Name: "pages", Compute: n.readItem, Timeout: patience}
+	pages := derived.Config[string, string]{Name: "pages", Compute: n.readInputs, Timeout: patience}
 	if m.Classes[0].Path == service.Computation {
 		pages.Compute = n.loadItem
 		setIfPresent(&pages, "MaxConcurrentComputations", m.Slots)
@@ -105,16 +118,20 @@ func (n *limitedNode) loadItem(ctx context.Context, key string) (string, error) 
 	return rows[key], err
 }
 
-func (n *limitedNode) readItem(ctx context.Context, key string) (string, error) {
-	return n.items.Get(ctx, key)
+// readInputs loads an outer item, whose key lists its inputs.
+func (n *limitedNode) readInputs(ctx context.Context, key string) (string, error) {
+	return key, inTurn(strings.Fields(key), func(input string) error {
+		_, err := n.items.Get(ctx, input)
+		return err
+	})
 }
 
 func (n *limitedNode) read(ctx context.Context, path service.Path, keys []string) (err error) {
-	if len(keys) > 1 {
+	if path == service.Direct && len(keys) > 1 {
 		_, err = n.items.GetMany(ctx, keys)
 		return err
 	}
-	switch key := keys[0]; path {
+	switch key := strings.Join(keys, " "); path {
 	case service.Direct:
 		_, err = n.items.Get(ctx, key)
 	case service.Unstored:

@@ -35,9 +35,9 @@ func afterALock(m service.Mix) service.Mix {
 // only logged.
 func wantFailures(t *testing.T, m service.Mix, percents ...float64) {
 	t.Helper()
-	pool := runMix(t, m, fleet.Pooled)
+	pool := runMix(t, m, fleet.Pooled).Classes
 	for i, got := range runMix(t, m, fleet.Limited).Classes {
-		t.Logf("%v: %.1f %% fail, and %.1f %% on a pool", m.Classes[i], got.FailedPercent(), pool.Classes[i].FailedPercent())
+		t.Logf("%v: %.1f %% fail, and %.1f %% on a pool", m.Classes[i], got.FailedPercent(), pool[i].FailedPercent())
 		if got.Reads == 0 || got.FailedPercent() > percents[i] {
 			t.Errorf("%d of %d reads failed, want at most %v %%", got.Failed, got.Reads, percents[i])
 		}
@@ -78,6 +78,22 @@ func TestWorkersThatFitRecoverFromALock(t *testing.T) {
 	wantFailures(t, afterALock(tenSlots(workers)), 1)
 }
 
+// A page needs 4.2 s of its 5 s. If the draw loses it, its last input has usually just begun to wait.
+func TestPagesWithSeveralInputsRecoverFromALock(t *testing.T) {
+	pages := job(service.Input, 70)
+	pages.Keys, pages.Timeout = 3, 5*time.Second
+	m := afterALock(tenSlots(pages))
+	m.From, m.Until = 40*time.Second, 60*time.Second
+	wantFailures(t, m, 1)
+}
+
+// The long waits of earlier inputs must not end a draw that is needed. A pool fails half of these pages.
+func TestOverloadOfPagesWithSeveralInputs(t *testing.T) {
+	pages := requests(service.Input, 22, 2*time.Second)
+	pages.Keys = 3
+	wantFailures(t, tenSlots(pages), 77)
+}
+
 func TestHotKeysPassTheBacklogOfAJob(t *testing.T) {
 	for _, path := range []service.Path{service.Direct, service.OuterLoader, service.Input, service.Computation} {
 		hot := requests(path, 60, time.Second)
@@ -88,6 +104,13 @@ func TestHotKeysPassTheBacklogOfAJob(t *testing.T) {
 
 func TestNestedLoadsOfAJobDoNotStarveRequests(t *testing.T) {
 	wantFailures(t, tenSlots(job(service.Input, 16), requests(service.Direct, 5, time.Second)), 0, 8)
+}
+
+// The pages need 85 % of the slots, so the job must not keep a quarter.
+func TestSmallJobYieldsToNestedLoads(t *testing.T) {
+	m := tenSlots(job(service.Direct, 3), requests(service.Input, 34, 2*time.Second))
+	m.Slots = 8
+	wantFailures(t, m, 0, 2)
 }
 
 // If nested loads shared the draw, they would run into the timeouts of their outer loads.

@@ -29,7 +29,7 @@ type Class struct {
 	Workers int     // each reads again when its read has returned
 
 	Path    Path
-	Keys    int           // of one read; above 1, it is a GetMany
+	Keys    int           // of one read: a GetMany, or the inputs that an outer load reads in turn
 	HotKeys int           // the reads share that many keys, which change every HotPeriod; 0 means always new keys
 	Query   time.Duration // the mean
 
@@ -110,7 +110,7 @@ func (c Class) String() string {
 	}
 	parts := []string{fmt.Sprintf("%s %s, queries of %v", readers, c.Path, c.Query)}
 	if c.Keys > 1 {
-		parts = append(parts, fmt.Sprintf("batches of %d", c.Keys))
+		parts = append(parts, fmt.Sprintf("%d keys each", c.Keys))
 	}
 	if c.HotKeys > 0 {
 		parts = append(parts, fmt.Sprintf("%d hot keys", c.HotKeys))
