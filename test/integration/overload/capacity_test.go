@@ -22,6 +22,8 @@ type limitedNode struct {
 	client *nearcache.Client
 	db     source
 
+	outerTimeout time.Duration // of a Compute or an outer loader; 0 means the default
+
 	mu            sync.Mutex
 	running, peak int // loader calls
 }
@@ -52,6 +54,7 @@ func (n *limitedNode) items(t *testing.T) getter {
 
 func (n *limitedNode) pages(t *testing.T, limit int, compute func(context.Context, string) (string, error)) getter {
 	config := derived.Config[string, string]{Name: "pages", Compute: compute, MaxConcurrentComputations: limit}
+	config.Timeout = n.outerTimeout
 	pages, err := derived.New(n.client, config)
 	Check(t, err)
 	return pages
@@ -73,6 +76,7 @@ var limitedCaches = map[string]func(*limitedNode, *testing.T) getter{
 			NewCache(t, n.client, nearcache.Config[string]{
 				Prefix: Prefix + "inner:", Load: n.load, MaxConcurrentLoads: slots,
 			}))}
+		outer.LoadTimeout = n.outerTimeout
 		return NewCache(t, n.client, outer)
 	},
 }
@@ -180,7 +184,9 @@ func TestSlowLoadsOfAJobDoNotMakeARequestLookLate(t *testing.T) {
 func TestReaderWithoutADeadlineIsAnsweredDuringAnOverload(t *testing.T) {
 	for name, open := range limitedCaches {
 		RunVirtual(t, name, func(t *testing.T) {
-			cache := open(newLimitedNode(t, 200*time.Millisecond), t)
+			n := newLimitedNode(t, 200*time.Millisecond)
+			n.outerTimeout = time.Minute // the wait counts against it
+			cache := open(n, t)
 			var overload sync.WaitGroup
 			defer overload.Wait()
 			overload.Go(func() { demand{perSecond: 100, lasts: 20 * time.Second}.run(t, cache) })

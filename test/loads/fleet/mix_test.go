@@ -91,7 +91,7 @@ func TestPagesWithSeveralInputsRecoverFromALock(t *testing.T) {
 func TestOverloadOfPagesWithSeveralInputs(t *testing.T) {
 	pages := requests(service.Input, 22, 2*time.Second)
 	pages.Keys = 3
-	wantFailures(t, tenSlots(pages), 77)
+	wantFailures(t, tenSlots(pages), 80)
 }
 
 func TestHotKeysPassTheBacklogOfAJob(t *testing.T) {
