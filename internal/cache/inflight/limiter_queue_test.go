@@ -67,6 +67,34 @@ func TestReaderOfARunningLoadBlamesTheQueueThatItHasPassed(t *testing.T) {
 	}
 }
 
+// A loader reads from one cache, from another, and from the first again.
+func TestLongestWaitOfALoaderCountsInItsOwnQueue(t *testing.T) {
+	var outer Call
+	var readers ReaderCounts
+	readers.Init(DefaultMaxOrphans, new(Limiter), nil)
+	queueIn := func(s *oneSlot) *Ticket {
+		s.arrive(1)
+		ticket := s.waiting[len(s.waiting)-1]
+		ticket.Follow(&readers, nil, &outer)
+		s.arrive(20)
+		return ticket
+	}
+	first, second := newOneSlot(80), newOneSlot(0)
+	queueIn(first)
+	first.serve(90)
+
+	queueIn(second).Lose()
+	if second.serve(21) {
+		t.Error("a wait in another queue has prevented the draw")
+	}
+	second.holder.Release()
+
+	queueIn(first).Lose()
+	if !first.serve(20) {
+		t.Error("32 tickets are drawn, although the loader has waited behind 80")
+	}
+}
+
 func TestEmptyQueueForgetsTheLostReader(t *testing.T) {
 	s := newOneSlot(10)
 	s.waiting[0].Lose()

@@ -97,17 +97,12 @@ func (t *Ticket) raise(rank int) {
 	}
 }
 
-// comeAfter records that an outer call of the ticket has already waited with an earlier one, which may be nil.
-func (t *Ticket) comeAfter(earlier *Ticket) {
-	if !t.sharesQueue(earlier) {
-		return
-	}
+// comeAfter records how many loads an earlier ticket of an outer call has passed in the same queue.
+func (t *Ticket) comeAfter(passed int64) {
 	t.limiter.mu.Lock()
 	defer t.limiter.mu.Unlock()
-	t.passedEarlier = max(t.passedEarlier, earlier.passed)
+	t.passedEarlier = max(t.passedEarlier, passed)
 }
-
-func (t *Ticket) sharesQueue(other *Ticket) bool { return other != nil && other.queue() == t.queue() }
 
 // isLate reports whether the ticket was queued for most of the time since an earlier instant, and other tickets still
 // wait. It may be called on nil.

@@ -81,7 +81,8 @@ type nestedTickets struct {
 	mu      sync.Mutex
 	rank    int        // for the most readers that the call has had at once
 	tickets *list.List // of *Ticket, oldest first; nil in most calls
-	slowest *Ticket    // the released ticket that has passed the most loads, in the queue of the last one; may be nil
+
+	passed map[*ticketQueue]int64 // the most loads that a released ticket has passed
 }
 
 func (n *nestedTickets) add(t *Ticket) (remove func()) {
@@ -89,17 +90,16 @@ func (n *nestedTickets) add(t *Ticket) (remove func()) {
 	defer n.mu.Unlock()
 	if n.tickets == nil {
 		n.tickets = list.New()
+		n.passed = make(map[*ticketQueue]int64)
 	}
 	place := n.tickets.PushBack(t)
 	t.raise(n.rank)
-	t.comeAfter(n.slowest)
+	t.comeAfter(n.passed[t.queue()])
 	return func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		n.tickets.Remove(place)
-		if !t.sharesQueue(n.slowest) || t.passed > n.slowest.passed {
-			n.slowest = t
-		}
+		n.passed[t.queue()] = max(n.passed[t.queue()], t.passed)
 	}
 }
 
