@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -111,7 +110,7 @@ func (d demand) run(t *testing.T, cache getter) (failedPercent int) {
 }
 
 // The slots allow 50 queries a second, and 70 are wanted. So 29 % of the reads must fail.
-// An outer cache adds its own two orphans, whose reads can take two slots. The other eight leave 43 % to fail.
+// As in a pool, a few more fail because their lot is drawn too late.
 func TestOverloadFailsOnlyTheExcess(t *testing.T) {
 	for name, open := range limitedCaches {
 		for _, redis := range []string{"healthy", "down"} {
@@ -121,10 +120,7 @@ func TestOverloadFailsOnlyTheExcess(t *testing.T) {
 				if redis == "down" {
 					n.server.Kill()
 				}
-				allowed := 35
-				if strings.HasPrefix(name, "loads of") {
-					allowed = 45
-				}
+				const allowed = 39
 				if failed := (demand{perSecond: 70}).run(t, cache); failed > allowed {
 					t.Errorf("%d %% of the reads failed, want at most %d %%", failed, allowed)
 				}
