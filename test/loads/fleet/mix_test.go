@@ -106,6 +106,14 @@ func TestNestedLoadsOfAJobDoNotStarveRequests(t *testing.T) {
 	wantFailures(t, tenSlots(job(service.Input, 16), requests(service.Direct, 5, time.Second)), 0, 8)
 }
 
+func TestNestedLoadsOfAJobShareAFewSlots(t *testing.T) {
+	for _, slots := range []int{2, 3} {
+		m := tenSlots(job(service.Input, 6), requests(service.Direct, 2, 2*time.Second))
+		m.Slots = slots
+		wantFailures(t, m, 0, 5)
+	}
+}
+
 // The pages need 85 % of the slots, so the job must not keep a quarter.
 func TestSmallJobYieldsToNestedLoads(t *testing.T) {
 	m := tenSlots(job(service.Direct, 3), requests(service.Input, 34, 2*time.Second))
