@@ -19,7 +19,7 @@ func (d *draw) add(t *Ticket) {
 	}
 	t.drawPlace = len(d.byRank[t.rank])
 	d.byRank[t.rank] = append(d.byRank[t.rank], t)
-	d.lots += 1 << t.rank
+	d.lots += t.lots()
 }
 
 func (d *draw) remove(t *Ticket) {
@@ -29,7 +29,7 @@ func (d *draw) remove(t *Ticket) {
 	tickets[t.drawPlace] = tickets[last]
 	tickets[last] = nil
 	d.byRank[t.rank] = tickets[:last]
-	d.lots -= 1 << t.rank
+	d.lots -= t.lots()
 	if d.lots == 0 {
 		d.byRank = nil // frees the memory of a long queue
 	}

@@ -20,14 +20,13 @@ type ticketQueue struct {
 	draw draw
 	line list.List // of *Ticket, oldest first; they are newer than the tickets in the draw, and wait behind those
 	size int       // the tickets in both
+	lots uint64    // of those tickets
 
 	served int64 // how many tickets have got a slot
 
 	// tooLong is how many waiting and running loads are too many for the last reader that gave up. It is 0 if no reader
 	// has given up since the queue was empty.
 	tooLong int64
-
-	random rand.PCG // unseeded, so that tests are repeatable
 }
 
 func (q *ticketQueue) losing() bool { return q.tooLong > 0 }
@@ -37,6 +36,7 @@ func (q *ticketQueue) push(t *Ticket) {
 	t.linePlace = q.line.PushBack(t)
 	t.servedBefore = q.served
 	q.size++
+	q.lots += t.lots()
 }
 
 func (q *ticketQueue) remove(t *Ticket) {
@@ -46,20 +46,33 @@ func (q *ticketQueue) remove(t *Ticket) {
 		q.draw.remove(t)
 	}
 	q.size--
+	q.lots -= t.lots()
 	if q.size == 0 {
 		q.tooLong = 0
 	}
 }
 
+// raise gives a waiting ticket a higher rank.
+func (q *ticketQueue) raise(t *Ticket, rank int) {
+	q.lots += 1<<rank - t.lots()
+	if t.state == inLine {
+		t.rank = rank
+		return
+	}
+	q.draw.remove(t)
+	t.rank = rank
+	q.draw.add(t)
+}
+
 // pop removes the ticket that gets the next slot, while other loads of its priority are running. The queue must not be
 // empty.
-func (q *ticketQueue) pop(running int) (t *Ticket) {
+func (q *ticketQueue) pop(running int, random *rand.PCG) (t *Ticket) {
 	loads := int64(q.size + running + 1) // with the load that has just ended
 	if q.losing() && loads >= q.tooLong {
 		q.moveLineToDraw()
 	}
 	if q.draw.lots > 0 {
-		t = q.draw.ownerOf(q.random.Uint64() % q.draw.lots)
+		t = q.draw.ownerOf(random.Uint64() % q.draw.lots)
 	} else {
 		t = ticketAt(q.line.Front())
 	}

@@ -130,6 +130,9 @@ func TestEachTicketOwnsTheLotsOfItsReaders(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("the tickets own %v lots, want %v", got, want)
 	}
+	if queue.lots != queue.draw.lots {
+		t.Errorf("the queue counts %d lots, and its draw %d", queue.lots, queue.draw.lots)
+	}
 }
 
 // BenchmarkSlot hands out one slot, and queues a new ticket.

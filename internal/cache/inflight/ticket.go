@@ -47,6 +47,8 @@ func (t *Ticket) Waited() bool { return t != nil && t.queueing != nil }
 
 func (t *Ticket) isQueued() bool { return t.state == inLine || t.state == inDraw }
 
+func (t *Ticket) lots() uint64 { return 1 << t.rank }
+
 func (t *Ticket) queue() *ticketQueue { return &t.limiter.queues[t.priority] }
 
 // Release leaves the queue or frees the slot. It may be called on nil, and more than once, but not concurrently.
@@ -86,14 +88,8 @@ func (t *Ticket) raise(rank int) {
 	}
 	t.limiter.mu.Lock()
 	defer t.limiter.mu.Unlock()
-	switch {
-	case rank <= t.rank:
-	case t.state == inDraw:
-		t.queue().draw.remove(t)
-		t.rank = rank
-		t.queue().draw.add(t)
-	default:
-		t.rank = rank
+	if t.isQueued() && rank > t.rank {
+		t.queue().raise(t, rank)
 	}
 }
 

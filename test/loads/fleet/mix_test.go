@@ -114,6 +114,23 @@ func TestNestedLoadsOfAJobShareAFewSlots(t *testing.T) {
 	}
 }
 
+func TestHotKeysPassTheNestedLoadsOfAJob(t *testing.T) {
+	hot := requests(service.Direct, 60, time.Second)
+	hot.HotKeys = 2
+	wantFailures(t, tenSlots(job(service.Input, 100), hot), 0, 5)
+}
+
+// The pages wait for 3 s. If the two workers kept their share, that would be 4 to 6 s.
+func TestTwoWorkersYieldToManyNestedLoads(t *testing.T) {
+	for _, slots := range []int{2, 4, 8} {
+		pages := job(service.Input, 15*slots)
+		pages.Timeout = 3600 * ms
+		m := tenSlots(pages, job(service.Direct, 2))
+		m.Slots = slots
+		wantFailures(t, m, 1, 0)
+	}
+}
+
 // The pages need 85 % of the slots, so the job must not keep a quarter.
 func TestSmallJobYieldsToNestedLoads(t *testing.T) {
 	m := tenSlots(job(service.Direct, 3), requests(service.Input, 34, 2*time.Second))
