@@ -29,11 +29,12 @@ type shedder struct {
 	slots   *Limiter // orphans leave one of its slots free
 	advisor Advisor
 
-	orphans []*CountedCall // in the order in which they began
-	begun   uint64         // how many loader calls have begun
-	shed    uint64         // how many orphans the limit has cancelled
-	coupled bool           // the loader calls share their queries, so the limit is off
-	advised bool           // Advisor.LimitMayBeLow was called
+	orphans  []*CountedCall // in the order in which they began
+	begun    uint64         // how many loader calls have begun
+	shed     uint64         // how many orphans were cancelled
+	exceeded bool           // an orphan was cancelled because of the limit, and not as hopeless
+	coupled  bool           // the loader calls share their queries, so the limit is off
+	advised  bool           // Advisor.LimitMayBeLow was called
 }
 
 // find returns the place of a call among the orphans.
@@ -87,7 +88,7 @@ func (s *shedder) judge(c *CountedCall, ending Ending) (advise func()) {
 	case ending.CancelledFromOutside && metCancellation:
 		s.coupled = true
 		return s.advisor.LimitIsOff
-	case wasOnlySlow && s.shed > 0 && !s.advised:
+	case wasOnlySlow && s.exceeded && !s.advised:
 		s.advised = true
 		return s.advisor.LimitMayBeLow
 	}

@@ -1,6 +1,7 @@
 package overload_test
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -64,4 +65,25 @@ func TestOnlyAHopelessLoadEndsWithItsReader(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A higher MaxOrphanedLoads would only keep the hopeless load running.
+func TestHopelessLoadCausesNoAdvice(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newPartlySick(t, time.Second, nearcache.Config[string]{MaxConcurrentLoads: 1})
+		for _, key := range Numbered("slow", 3) { // the second gets its slot after 1 s, and the third waits
+			Reading(within(t, 1500*ms), n.Cache, key)
+			time.Sleep(10 * ms)
+		}
+		time.Sleep(time.Minute)
+		if shed := StatsOf(n.client).LoadsShed; shed == 0 {
+			t.Error("no load was hopeless")
+		}
+		Mentions(t, errorOf(n.Get(within(t, 500*ms), "slow item")), "deadline")
+		time.Sleep(time.Second)
+		Check(t, errorOf(n.Get(t.Context(), "slow item", nearcache.NoLoad())))
+		if strings.Contains(n.log.String(), slowItemAdvice) {
+			t.Error("the log advises a higher limit, although the limit has cancelled nothing")
+		}
+	})
 }
