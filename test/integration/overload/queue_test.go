@@ -1,7 +1,9 @@
 package overload_test
 
 import (
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -85,5 +87,22 @@ func TestHopelessLoadCausesNoAdvice(t *testing.T) {
 		if strings.Contains(n.log.String(), slowItemAdvice) {
 			t.Error("the log advises a higher limit, although the limit has cancelled nothing")
 		}
+	})
+}
+
+func TestWarmKeepsItsLeasesInALosingQueue(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newLimitedNode(t, 10*ms)
+		cache := NewCache(t, n.client, nearcache.Config[string]{Load: n.load, MaxConcurrentLoads: 4})
+		n.server.SetLatency(60 * ms)
+		keys := Numbered("", 200)
+		var request sync.WaitGroup
+		request.Go(func() {
+			time.Sleep(time.Second)
+			_, _ = cache.Get(within(t, 300*ms), "request")
+		})
+		Check(t, cache.Warm(t.Context(), slices.Values(keys), nearcache.BulkOptions{}))
+		request.Wait()
+		Check(t, errorOf(cache.GetMany(t.Context(), keys, nearcache.NoLoad())))
 	})
 }
