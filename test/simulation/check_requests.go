@@ -13,7 +13,7 @@ import (
 
 // checkForeignCancellation looks for the end of another request in the error of a read whose own context lives.
 func checkForeignCancellation(h *history, r *read) string {
-	if r.err == nil || r.inner || r.left || r.expired() {
+	if r.err == nil || r.inner || r.left || r.expired() || h.timedOutWithItsStarter(r) {
 		return ""
 	}
 	if errors.Is(r.err, errRequestEnded) {
@@ -23,6 +23,16 @@ func checkForeignCancellation(h *history, r *read) string {
 		return "nothing has cancelled this read"
 	}
 	return ""
+}
+
+// timedOutWithItsStarter reports whether a read has waited for a load that reached LoadTimeout in the instant in which
+// its starter left. The loader may then report either cause, but the load has failed by its own timeout.
+func (h *history) timedOutWithItsStarter(r *read) bool {
+	return slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
+		awaited := l.node == r.node && l.overlaps(r.began.at, r.ended.at)
+		withStarter := l.caller != nil && l.caller.dataloader && l.caller.ended.at == l.ended.at
+		return awaited && withStarter && l.took() == h.config.LoadTimeout
+	})
 }
 
 // onTransaction reports whether the loads of a read take a transaction.
