@@ -202,13 +202,14 @@ func (c *Codec) EncodeLoaded(key string, value *erased.Value) ([]byte, error) {
 }
 
 // Merge returns the bytes that replace old in Redis: data as the cache's version, plus any other versions in old. old
-// may be nil. shared reports whether the result may hold other versions.
+// may be nil. shared reports whether the result holds other versions.
 func (c *Codec) Merge(old, data []byte) (stored []byte, shared bool) {
 	if old == nil {
 		return withVersion(nil, data, c.Version), false
 	}
 	stored = withVersion(old, data, c.versionBeside(old))
-	return stored, isVersioned(stored)
+	versions, _ := versionsOf(stored)
+	return stored, len(versions) > 1
 }
 
 // versionBeside returns the version under which a new value is stored, given that Redis holds old.

@@ -218,3 +218,14 @@ func BenchmarkDecodeUntypedJSON(b *testing.B) {
 		}
 	})
 }
+
+// A shared key limits the TTL of the new value to that of the old one.
+func TestOnlyAnotherVersionSharesAKey(t *testing.T) {
+	c := Codec{Version: "v2"}
+	for version, want := range map[string]bool{"": true, "v1": true, "v2": false} {
+		old := withVersion(nil, []byte("old"), version)
+		if _, shared := c.Merge(old, []byte("new")); shared != want {
+			t.Errorf("after the version %q, shared = %t", version, shared)
+		}
+	}
+}
