@@ -3,6 +3,7 @@ package conn
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -41,16 +42,37 @@ type callContext struct {
 	// never is a channel that is never closed: see Done. It comes from the connector, because waiting on a
 	// package-level channel would stop the fake clock of testing/synctest.
 	never <-chan struct{}
+	// accepted is set when rueidis calls Err. rueidis does that once it has a connection, right before it queues the
+	// commands. The field is nil except for the writes of a detachedCall.
+	accepted *atomic.Bool
 }
 
 // withPurpose returns the context for one call of rueidis.
 func (c *connector) withPurpose(ctx context.Context, p purpose) context.Context {
-	return &callContext{ctx, p, c.never}
+	return &callContext{Context: ctx, purpose: p, never: c.never}
+}
+
+// currentPurpose ends openShared when rueidis has accepted a write. The caller then waits for rueidis, so rueidis must
+// see the end of the context.
+func (c *callContext) currentPurpose() purpose {
+	if c.accepted != nil && c.accepted.Load() {
+		return useShared
+	}
+	return c.purpose
+}
+
+// Err sets accepted before it looks at the context. So a caller whose context has ended, and who then finds accepted
+// unset, knows that its commands will never be sent.
+func (c *callContext) Err() error {
+	if c.accepted != nil {
+		c.accepted.Store(true)
+	}
+	return c.Context.Err()
 }
 
 func (c *callContext) Value(key any) any {
 	if _, ok := key.(purposeKey); ok {
-		return c.purpose
+		return c.currentPurpose()
 	}
 	return c.Context.Value(key)
 }
@@ -65,13 +87,13 @@ func (c *callContext) Deadline() (deadline time.Time, ok bool) {
 }
 
 func (c *callContext) Done() <-chan struct{} {
-	if c.purpose == openShared {
+	if c.currentPurpose() == openShared {
 		// Hide the cancellation from Done, but not from Err. rueidis's handshake watches Done, so the connection is
 		// completed. A command first checks Err, so it is not sent after its caller has left.
 		return c.never
 	}
 	done := c.Context.Done()
-	if done == nil && c.purpose == useShared {
+	if done == nil && c.currentPurpose() == useShared {
 		return c.never // with nil, rueidis would use ClientOption.ConnWriteTimeout as the deadline
 	}
 	return done
