@@ -1,6 +1,11 @@
 package dropin_test
 
 import (
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -45,4 +50,41 @@ func TestRueidisCallsOutlastAStall(t *testing.T) {
 			Check(t, write(dedicated))
 		})
 	}
+}
+
+// Twice as many reads as rueidis's queue holds meet a silent server, well before rueidis gives up the connection.
+func TestCachedReadsKeepTheirDeadlineOnASilentServer(t *testing.T) {
+	const reads, timeout = 2000, 200 * time.Millisecond
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		options := OptionsFor(server)
+		OneConnection(&options)
+		_, client := newRueidis(t, options)
+		read := func(ctx context.Context, key string) error {
+			return client.DoCache(ctx, client.B().Get().Key(Prefix+key).Cache(), time.Hour).NonRedisError()
+		}
+		Check(t, read(t.Context(), "first"))
+
+		Check(t, server.Pause())
+		var late atomic.Int32
+		var running sync.WaitGroup
+		for i := range reads {
+			running.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				defer cancel()
+				began := time.Now()
+				if err := read(ctx, strconv.Itoa(i)); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > timeout {
+					late.Add(1)
+				}
+			})
+			time.Sleep(250 * time.Microsecond)
+		}
+		time.Sleep(time.Second)
+		Check(t, server.Resume())
+		running.Wait()
+		if n := late.Load(); n > 0 {
+			t.Errorf("%d of %d reads have not ended with their deadline", n, reads)
+		}
+		Check(t, read(t.Context(), "last"))
+	})
 }
