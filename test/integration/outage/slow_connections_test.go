@@ -55,6 +55,24 @@ func TestHandshakeSlowerThanRemoteTimeout(t *testing.T) {
 	})
 }
 
+// A round trip fits into RemoteTimeout, but a handshake does not fit into twice that time.
+func TestShortRemoteTimeoutLeavesTimeForADial(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		options := OptionsFor(server)
+		options.RemoteTimeout = 50 * time.Millisecond
+		client := openOnce(t, options)
+		server.SetLatency(20 * time.Millisecond)
+		server.Cut(memory.All)
+		AwaitDown(t, client)
+		AwaitReady(t, client)
+
+		options.Redis.Dialer.Timeout = 2 * options.RemoteTimeout
+		_, err := nearcache.Open(t.Context(), options)
+		Mentions(t, err, "100ms", "Dialer.Timeout") // an explicit timeout stays
+	})
+}
+
 // Discovery has timeouts of its own. The in-memory server has neither slots nor sentinels, so these servers are real.
 func TestOpenWithDialsSlowerThanRemoteTimeout(t *testing.T) {
 	t.Parallel()
