@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/redis/rueidis"
+
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/lua"
@@ -154,8 +156,8 @@ func (c container) question(key string, names ...string) Question {
 // askAboutFields adds to m.Questions the commands that return the TTLs of the fields that the reply depends on.
 func (m *Miss) askAboutFields(known *fieldSupport, parts []string) {
 	containers, names := fieldsOf(parts)
-	m.fields = containers
 	named, mayExpire := len(names) > 0, false
+	m.fields, m.namesFields = containers, named
 	for _, c := range containers {
 		ttls := known.of(c.ttl, m.Server)
 		mayExpire = mayExpire || ttls.worthAsking()
@@ -197,6 +199,9 @@ func (m *Miss) fieldTTL(known *fieldSupport, from *Reply) (left time.Duration, b
 		return m.ttl, false
 	}
 	known.learn(m, from)
+	if m.namesFields && showsExpiredField(m.Questions, from) {
+		return 0, false
+	}
 	left, certain := shortestTTL(m.Questions, m.ttl)
 	if m.guessed && !from.Unidentified {
 		known.forget(m.Server)
@@ -204,6 +209,53 @@ func (m *Miss) fieldTTL(known *fieldSupport, from *Reply) (left time.Duration, b
 	}
 	mayExpire := func(c container) bool { return known.of(c.ttl, m.Server) != unsupported }
 	return left, !certain && slices.ContainsFunc(m.fields, mayExpire)
+}
+
+// absentField is the TTL of a field that does not exist.
+const absentField = int64(-2)
+
+// showsExpiredField reports whether the reply to a command that names its fields shows a field without any time left.
+// In the millisecond of its expiry, HPTTL reports a field as absent, but HGET still returns it.
+func showsExpiredField(questions []Question, from *Reply) bool {
+	for _, q := range questions {
+		ttls, _ := q.Answer.([]any)
+		for i, ttl := range ttls {
+			if ttl == absentField && from.showsField(i) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// showsField reports whether the reply differs from that for an absent field, at the index of a named field.
+func (r *Reply) showsField(index int) bool {
+	if r.Message != nil {
+		return messageShowsField(*r.Message, index)
+	}
+	value := r.Value
+	switch values := value.(type) {
+	case []bool:
+		return index < len(values) && values[index]
+	case []any:
+		if index < len(values) {
+			value = values[index]
+		}
+	}
+	return value != nil && value != Absent{} && value != false && value != int64(0)
+}
+
+func messageShowsField(message rueidis.RedisMessage, index int) bool {
+	if message.IsArray() {
+		if elements, _ := message.ToArray(); index < len(elements) {
+			message = elements[index]
+		}
+	}
+	if message.IsInt64() {
+		n, _ := message.ToInt64()
+		return n != 0
+	}
+	return !message.IsNil()
 }
 
 // shortestTTL returns the shortest TTL in the answers, at most limit, and whether no field can expire earlier. The

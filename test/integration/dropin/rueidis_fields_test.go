@@ -141,3 +141,53 @@ func TestRueidisWholeHashesStayCached(t *testing.T) {
 		})
 	}
 }
+
+// In the millisecond of its expiry, a field is absent for HPTTL, but HGET still returns it. The proxy imitates that
+// moment for all fields and members.
+func TestRueidisDoesNotCacheAFieldThatHasJustExpired(t *testing.T) {
+	t.Parallel()
+	const allAbsent = `local ttls = {} for i in ipairs(ARGV) do ttls[i] = -2 end return ttls`
+	const expiringHash = `
+		local replies = {OBJECT = 'listpackex', HLEN = 1, HKEYS = {'expired'}, HPTTL = {-2}}
+		local reply = function(command) return replies[command] end
+		local redis = {call = reply, pcall = reply}`
+	server := redistest.Start(t, redistest.Config{})
+	server.Do(t, "HSET", "test:h", "expired", "1")
+	server.Do(t, "SADD", "test:s", "expired")
+	proxy := StartProxy(t, server)
+	proxy.SetIntercept(func(args []string) ([]string, bool) {
+		switch args[0] {
+		case "HPTTL", "SPTTL":
+			return append([]string{"EVAL", allAbsent, "0"}, args[4:]...), true
+		case "EVAL_RO":
+			return append([]string{"EVAL", expiringHash + args[1]}, args[2:]...), true
+		}
+		return args, true
+	})
+	_, client := Wrapped(t, OptionsFor(proxy))
+	b := client.B()
+	readsOf := func(field string) []rueidis.Cacheable {
+		return []rueidis.Cacheable{
+			b.Hget().Key("test:h").Field(field).Cache().Pin(),
+			b.Hmget().Key("test:h").Field("other", field).Cache().Pin(),
+			b.Hexists().Key("test:h").Field(field).Cache().Pin(),
+			b.Hstrlen().Key("test:h").Field(field).Cache().Pin(),
+			b.Sismember().Key("test:s").Member(field).Cache().Pin(),
+			b.Smismember().Key("test:s").Member("other", field).Cache().Pin(),
+		}
+	}
+	for _, command := range append(readsOf("expired"), b.Hgetall().Key("test:h").Cache().Pin()) {
+		for range 5 {
+			result := client.DoCache(t.Context(), command, time.Hour)
+			Check(t, result.Error())
+			if result.IsCacheHit() || result.CachePTTL() > 0 {
+				t.Errorf("%q is cached for %d ms", command.Commands(), result.CachePTTL())
+			}
+		}
+	}
+	for _, command := range readsOf("absent") {
+		Eventually(t, fmt.Sprint("a hit of ", command.Commands()), func() bool {
+			return client.DoCache(t.Context(), command, time.Hour).IsCacheHit()
+		})
+	}
+}
