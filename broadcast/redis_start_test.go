@@ -60,26 +60,33 @@ func TestStartWithoutRedis(t *testing.T) {
 	}
 }
 
-// A node that starts without Redis must learn whether Pub/Sub can lose messages silently. A single server cannot, so a
-// publisher's crash is no gap there. A server that may be a cluster node can.
-func TestLatePubSubSuspectsOnlyACluster(t *testing.T) {
+// A node must learn whether Pub/Sub can lose messages silently, also if it starts without Redis. A single server
+// cannot, so a publisher's crash is no gap there. A cluster node can.
+func TestPubSubSuspectsOnlyACluster(t *testing.T) {
 	t.Parallel()
 	single := func(t *testing.T) rueidis.ClientOption { return redistest.Start(t, redistest.Config{}).ClientOption() }
+	cluster := func(t *testing.T) rueidis.ClientOption { return startCluster(t, 1)[0].ClientOption() }
+	forced := func(start func(*testing.T) rueidis.ClientOption, resp2 bool) func(*testing.T) rueidis.ClientOption {
+		return func(t *testing.T) rueidis.ClientOption {
+			option := start(t)
+			option.ForceSingleClient, option.AlwaysRESP2 = true, resp2
+			return option
+		}
+	}
 	for name, c := range map[string]struct {
 		start   func(*testing.T) rueidis.ClientOption
 		signals bool
 	}{
-		"a single server": {single, true},
+		"a single server":                        {single, true},
+		"a single server with ForceSingleClient": {forced(single, false), true},
+		"a single server with RESP2":             {forced(single, true), true},
 		"Sentinel": {func(t *testing.T) rueidis.ClientOption {
 			_, option := startSentinel(t, redistest.Start(t, redistest.Config{}))
 			return option
 		}, true},
-		"a cluster": {func(t *testing.T) rueidis.ClientOption { return startCluster(t, 1)[0].ClientOption() }, false},
-		"a cluster with ForceSingleClient": {func(t *testing.T) rueidis.ClientOption {
-			option := startCluster(t, 1)[0].ClientOption()
-			option.ForceSingleClient = true
-			return option
-		}, false},
+		"a cluster":                        {cluster, false},
+		"a cluster with ForceSingleClient": {forced(cluster, false), false},
+		"a cluster with RESP2":             {forced(cluster, true), false},
 		"a cluster that hides its slots": {func(t *testing.T) rueidis.ClientOption {
 			server := startCluster(t, 1)[0]
 			addUser(t, server, []string{"+@all", "-cluster", "allchannels"})
@@ -102,6 +109,9 @@ func TestLatePubSubSuspectsOnlyACluster(t *testing.T) {
 			testutil.Check(t, err)
 			publisher := newBus(t, broadcast.Options{Transport: transport, Heartbeat: 10 * time.Millisecond})
 			subscribe(t, publisher, broadcasttest.NewRecorder(nil).Handler())
+			if got := publisher.Capabilities().Signals; got != c.signals {
+				t.Errorf("after a start with Redis, Signals is %v, want %v", got, c.signals)
+			}
 			publish(t, publisher, "one")
 			r.AwaitPayload(t, patience, "one")
 			testutil.Eventually(t, "the publisher is present", func() bool { return len(subscriber.Presence("topic")) == 2 })

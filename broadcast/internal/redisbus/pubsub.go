@@ -8,7 +8,6 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/buffers"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
-	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -38,7 +37,7 @@ func NewSharded(options Options) (Transport, error) {
 }
 
 func newPubSub(base *baseTransport, sharded bool) *pubSubTransport {
-	base.capabilities.Signals = sharded || base.router.kind != topology.Cluster
+	base.capabilities.Signals = sharded || base.router.notCluster
 	return &pubSubTransport{
 		baseTransport: base,
 		sharded:       sharded,

@@ -41,7 +41,7 @@ type router struct {
 	builder    rueidis.Builder
 
 	// notCluster means that Redis has shown not to be a cluster. The kind Name does not prove that, because the options
-	// or the ACL can make a cluster node look like a single server.
+	// or the ACL can make a cluster node look like a single server: see answersOutsideACluster.
 	notCluster bool
 
 	ctx     context.Context // canceled by close
@@ -118,6 +118,7 @@ func (r *router) discovery(timeout time.Duration) topology.Options {
 
 // reach checks that the primary accepts a connection. It skips a cluster, which has already answered the discovery and
 // may have some primaries down. Reaching a replica is not an error, because the replica may be about to be promoted.
+// It then leaves notCluster as the discovery has set it.
 func (r *router) reach(ctx context.Context) error {
 	s, err := r.anyPrimary()
 	if err != nil {
@@ -127,10 +128,26 @@ func (r *router) reach(ctx context.Context) error {
 	if r.kind == topology.Cluster {
 		return nil
 	}
-	if err := s.Reach(ctx); !conn.Misdirected(err) {
-		return err
+	err = s.Reach(ctx)
+	if err == nil {
+		r.notCluster = r.notCluster || s.answersOutsideACluster(ctx)
 	}
-	return nil
+	if conn.Misdirected(err) {
+		return nil
+	}
+	return err
+}
+
+// answersOutsideACluster asks the server for its mode with HELLO, which needs no permission. A server that refuses that
+// command is a proxy, and counts as a single server.
+func (s *redisServer) answersOutsideACluster(ctx context.Context) bool {
+	hello, err := s.Client().Do(ctx, s.Client().B().Hello().Build()).AsMap()
+	if err != nil {
+		return reply.IsRefusal(err)
+	}
+	mode := hello["mode"]
+	name, _ := mode.ToString()
+	return name != "cluster"
 }
 
 // follow refreshes the topology, periodically and after errors that suggest a failover or a slot move, until the router
