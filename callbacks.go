@@ -44,7 +44,8 @@ func describeFailure(err error) []slog.Attr {
 	if errors.Is(err, context.DeadlineExceeded) {
 		cause = "timeout"
 	}
-	return []slog.Attr{slog.String("cause", cause), slog.String("error", stdjson.RedactMismatches(err).Error())}
+	redacted := errs.RedactKeys(stdjson.RedactMismatches(err))
+	return []slog.Attr{slog.String("cause", cause), slog.String("error", redacted.Error())}
 }
 
 // safeError replaces an error whose methods panic, such as a nil pointer: see usercode.Error. A KeyError keeps its key.

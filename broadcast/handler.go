@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/stdjson"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/telemetry"
@@ -141,6 +142,7 @@ func (b *Bus) describeFailure(topic string, err error) []slog.Attr {
 		err = fmt.Errorf("%s\n%s", ending.Summary(), ending.Stack)
 	}
 	err = stdjson.RedactMismatches(err) // a JSON error may quote the payload, which must not be logged
+	err = errs.RedactKeys(err)
 	return []slog.Attr{slog.String("topic", topic), slog.String("cause", cause), slog.Any("error", err)}
 }
 
