@@ -29,7 +29,8 @@ groups:
             {{ else if eq $labels.nearcache_reason "busy" }}The server runs a long script (BUSY: SCRIPT KILL ends it) or loads its data (LOADING).
             {{ else if eq $labels.nearcache_reason "cluster" }}The cluster is down (CLUSTERDOWN) or a replica has lost its primary: CLUSTER INFO.
             {{ else }}Redis has sent another error.{{ end }}
-            The node's health has the error, and so has its log, under "nearcache: Redis refuses".
+            The node's health has the error, and so has its log, under
+            {{ if eq $labels.nearcache_reason "cluster" }}"nearcache: Redis is loading its data or lacks a primary"{{ else }}"nearcache: Redis refuses"{{ end }}.
 
       - alert: NearcacheLinkDown
         expr: >-

@@ -107,12 +107,20 @@ func (r *Refusals) Record(ctx context.Context, operation Operation, key string, 
 	answer, _ := reply.Text(err)
 	answer, _, _ = strings.Cut(r.config.Secrets.Clean(answer), "\n")
 	answer = answer[:min(len(answer), maxAnswer)]
-	log := r.add(kind, operation, key, answer)
-	if log {
-		r.config.Logger.LogAttrs(ctx, slog.LevelError, "nearcache: "+logMessages[kind.group],
-			slog.String("server", r.config.Address), slog.String("reason", kind.reason),
-			slog.String("prefix", kind.prefix), slog.String("error", answer))
+	if log := r.add(kind, operation, key, answer); !log {
+		return
 	}
+	attributes := []slog.Attr{
+		slog.String("server", r.config.Address), slog.String("reason", kind.reason),
+		slog.String("prefix", kind.prefix), slog.String("error", answer),
+	}
+	if reply.Is(err, reply.Loading, reply.ClusterDown, reply.MasterDown) {
+		r.config.Logger.LogAttrs(ctx, slog.LevelWarn,
+			"nearcache: Redis is loading its data or lacks a primary, as in a restart or a failover; will try again",
+			attributes...)
+		return
+	}
+	r.config.Logger.LogAttrs(ctx, slog.LevelError, "nearcache: "+logMessages[kind.group], attributes...)
 }
 
 // add records an error, and reports whether to log it.

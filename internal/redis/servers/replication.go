@@ -33,6 +33,9 @@ func (s ReplicationSample) Continues(earlier ReplicationSample) bool {
 	return earlier.history != "" && earlier.history == s.formerHistory
 }
 
+// WasPromoted reports whether this server has taken over any replication stream.
+func (s ReplicationSample) WasPromoted() bool { return strings.Trim(s.formerHistory, "0") != "" }
+
 // HasReplicated reports whether this primary's replicas have acknowledged all writes that an earlier sample includes.
 // It is true of a primary without a backlog, which has no replica to wait for.
 func (s ReplicationSample) HasReplicated(earlier ReplicationSample) bool {

@@ -408,6 +408,20 @@ func TestWhatAFailoverRepeats(t *testing.T) {
 	}
 }
 
+// The node has dropped its last invalidation during the stop, but no failover has happened.
+func TestLongStopIsNotLoggedAsAFailover(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := newFailoverFleet(t, "k")
+		Check(t, NewCache(t, f.writer, f.config()).Delete(t.Context(), "k"))
+		f.server.Kill()
+		time.Sleep(6 * time.Minute)
+		f.server.Refuse(memory.None)
+		f.restartIntact(t)
+		f.wantLogged(t, droppedLog, 0)
+		f.wantLogged(t, "Redis has restarted, and this node no longer remembers", 1)
+	})
+}
+
 func TestAnOffsetWithoutABacklogProvesNothing(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		f := newFailoverFleet(t, "k")

@@ -161,6 +161,36 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
+// A cluster that restarts needs no operator, so the log must not sound like a wrong ACL.
+func TestRestartingServerIsNotLoggedAsARefusal(t *testing.T) {
+	t.Parallel()
+	for answer, want := range map[string]string{
+		"CLUSTERDOWN The cluster is down":                `level=WARN msg="nearcache: Redis is loading its data or lacks`,
+		"LOADING Redis is loading the dataset in memory": `level=WARN msg="nearcache: Redis is loading its data or lacks`,
+		"BUSY Redis is busy running a script":            `level=ERROR msg="nearcache: Redis refuses reads`,
+	} {
+		t.Run(answer, func(t *testing.T) {
+			t.Parallel()
+			proxy, logs := StartProxy(t, redistest.Start(t, redistest.Config{})), new(Logs)
+			options := OptionsFor(proxy)
+			options.Logger = logs.Logger()
+			cache := StringCache(t, Open(t, options), nil)
+			proxy.SetIntercept(func(args []string) ([]string, bool) {
+				if args[0] == "GET" {
+					return []string{"EVAL", "return redis.error_reply(ARGV[1])", "0", answer}, true
+				}
+				return args, true
+			})
+			_, err := cache.Get(t.Context(), "k")
+			Mentions(t, err, answer)
+			log := logs.String()
+			if !strings.Contains(log, want) || strings.Count(log, answer) != 1 {
+				t.Errorf("want one line with %s:\n%s", want, log)
+			}
+		})
+	}
+}
+
 // Where Redis refuses connections, those that exist are used, and few are tried.
 func TestRefusedConnections(t *testing.T) {
 	t.Parallel()
