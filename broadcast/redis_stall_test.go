@@ -17,14 +17,14 @@ import (
 func TestPublishKeepsItsDeadlineOnASilentServer(t *testing.T) {
 	t.Parallel()
 	const ringScale, topics = 4, 64
-	for name, newTransport := range redisTransports {
+	for _, name := range []string{"pubsub", "streams"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			server := redistest.Start(t, redistest.Config{})
 			option := server.ClientOption()
 			option.PipelineMultiplex, option.RingScaleEachConn = -1, ringScale
 			option.Dialer.Timeout, option.ConnWriteTimeout = patience, time.Hour
-			transport, err := newTransport(broadcast.RedisOptions{Client: option})
+			transport, err := redisTransports[name](broadcast.RedisOptions{Client: option})
 			testutil.Check(t, err)
 			bus := newBus(t, broadcast.Options{Transport: transport})
 			publish(t, bus, "before")
