@@ -7,13 +7,12 @@ import (
 	"github.com/redis/rueidis"
 )
 
-// A backlog keeps calls out of rueidis's queue while a single server is silent. A command stays in that queue after its
+// A Backlog keeps calls out of rueidis's queue while one server is silent. A command stays in that queue after its
 // timeout, and rueidis ignores the caller's context while the queue is full.
 //
 // So once half a queue of calls has begun without any reply, further calls wait for the reply to one PING. A call that
-// times out meanwhile is never sent.
-type backlog struct {
-	limit      int64        // half of rueidis's queue
+// times out meanwhile is never sent. The zero value is ready, and a nil Backlog lets all calls pass.
+type Backlog struct {
 	sinceReply atomic.Int64 // the calls that have begun since the last reply
 	ping       atomic.Pointer[ping]
 }
@@ -24,34 +23,30 @@ type ping struct {
 	err  error // why the connection has failed; valid after done
 }
 
-func (b *backlog) init(option *rueidis.ClientOption) {
+// backlogLimit returns half the size of rueidis's queue.
+func backlogLimit(option *rueidis.ClientOption) int64 {
 	scale := option.RingScaleEachConn
 	if scale <= 0 {
 		scale = rueidis.DefaultRingScale
 	}
-	b.limit = 1 << (scale - 1)
+	return 1 << (scale - 1)
 }
 
 // record notes the result of a call on a shared connection.
-func (b *backlog) record(result rueidis.RedisResult) {
-	if !unanswered(result) {
+func (b *Backlog) record(result rueidis.RedisResult) {
+	if b != nil && !unanswered(result) {
 		b.sinceReply.Store(0)
 	}
 }
 
-// awaitRoom waits until a call may use a shared connection. If the connection fails meanwhile, the call gets the same
-// error as the calls in the queue.
-//
-// A client of several servers never waits, because a silent server would delay the calls for the others.
-func (c *connector) awaitRoom(ctx context.Context) error {
-	if !c.single {
-		return nil
-	}
-	hasRoom := c.backlog.sinceReply.Add(1) <= c.backlog.limit
+// awaitRoom waits until a call may use a shared connection to the server of a backlog. In a cluster, slot leads to that
+// server. If the connection fails meanwhile, the call gets the same error as the calls in the queue.
+func (c *connector) awaitRoom(ctx context.Context, b *Backlog, slot uint16) error {
+	hasRoom := b == nil || b.sinceReply.Add(1) <= c.backlogLimit
 	if hasRoom || ctx.Done() == nil { // a context that cannot end may as well wait in rueidis
 		return nil
 	}
-	p := c.sharePing()
+	p := c.sharePing(b, slot)
 	select {
 	case <-p.done:
 		return p.err
@@ -61,26 +56,35 @@ func (c *connector) awaitRoom(ctx context.Context) error {
 }
 
 // sharePing returns the running PING, or starts one.
-func (c *connector) sharePing() *ping {
+func (c *connector) sharePing(b *Backlog, slot uint16) *ping {
 	for {
-		if running := c.backlog.ping.Load(); running != nil {
+		if running := b.ping.Load(); running != nil {
 			return running
 		}
 		started := &ping{done: make(chan struct{})}
-		if c.backlog.ping.CompareAndSwap(nil, started) {
-			go c.sendPing(started)
-			return started
+		if !b.ping.CompareAndSwap(nil, started) {
+			continue
 		}
+		go func() {
+			started.err = c.sendPing(slot)
+			b.sinceReply.Store(0)
+			b.ping.Store(nil)
+			close(started.done)
+		}()
+		return started
 	}
 }
 
-// sendPing waits for a reply or for the end of the connection, and then releases the calls. It leaves a dial to them.
-func (c *connector) sendPing(p *ping) {
-	err := c.Client.Do(c.withPurpose(context.Background(), useShared), c.B().Ping().Build()).NonRedisError()
-	if !isUnconnected(err) {
-		p.err = err
+// sendPing waits for a reply or for the end of the connection. A single server without a connection is no error,
+// because the waiting calls then dial it.
+func (c *connector) sendPing(slot uint16) error {
+	command := c.B().Ping().Build()
+	if slot < noKey {
+		command = InSlot(command, slot)
 	}
-	c.backlog.sinceReply.Store(0)
-	c.backlog.ping.Store(nil)
-	close(p.done)
+	err := c.Client.Do(c.withPurpose(context.Background(), useShared), command).NonRedisError()
+	if isUnconnected(err) {
+		return nil
+	}
+	return err
 }

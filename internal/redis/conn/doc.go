@@ -16,7 +16,7 @@
 //   - Otherwise a command runs on a server that was a primary when the connection was opened.
 //   - A command is retried only if no server has executed it: it was never sent, or it was refused with READONLY.
 //   - A write that has timed out never overtakes its caller's next command on the same connection (shared.go).
-//   - Calls for one server keep their deadline while that server is silent (backlog.go).
+//   - Calls keep their deadline while a server is silent (backlog.go).
 //   - When the tracking connection reaches another server, or the server reports that it is not a primary, new commands
 //     use new connections immediately. Commands in flight and subscriptions have [Options.Timeout] to finish before
 //     their connections are closed.

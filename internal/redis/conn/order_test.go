@@ -22,7 +22,7 @@ const (
 )
 
 // openWithSmallRing returns a client with one shared connection, which outlasts any stall. Unless single is set, the
-// client sends as it does for a cluster or Sentinel.
+// client sends as it does for a cluster or Sentinel whose owner is unknown, so that no Backlog keeps the queue short.
 func openWithSmallRing(t *testing.T, route *memory.Route, single bool, change func(*rueidis.ClientOption)) rueidis.Client {
 	t.Helper()
 	option := route.Option()
