@@ -67,9 +67,11 @@ func describeDrills(reports []drillReport, expected expectations, verbose bool) 
 			absent = append(absent, e.name)
 		}
 	}
-	text = drillTable(lists.Filter(reports, func(r drillReport) bool { return !r.isOverload() && !r.isPool() }), expected)
+	isUsual := func(r drillReport) bool { return !r.isOverload() && !r.isPool() && !r.isHeavyStall() }
+	text = drillTable(lists.Filter(reports, isUsual), expected)
 	text += overloadTable(lists.Filter(reports, drillReport.isOverload), expected)
 	text += poolTable(lists.Filter(reports, drillReport.isPool), expected)
+	text += heavyStallTable(lists.Filter(reports, drillReport.isHeavyStall), expected)
 	section := func(title string, lines []string) {
 		if len(lines) > 0 {
 			text += "\n" + title + "\n  " + strings.Join(lines, "\n  ") + "\n"

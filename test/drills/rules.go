@@ -14,10 +14,11 @@ type check string
 
 const (
 	// Rule 1: the staleness bound and Fresh hold. After Redis has lost writes, reads soon agree with the database again,
-	// and the values that only Redis holds are still there.
+	// and the values that only Redis holds are still there. No write that has timed out replaces a later one.
 	staleRead        check = "1 stale read"
 	lostInvalidation check = "1 lost invalidation"
 	destroyedValue   check = "1 destroyed value"
+	overwrittenWrite check = "1 overwritten write"
 
 	// Rule 2: a drop-in client fails no call through an event in which its plain client fails none of that kind.
 	failedStart check = "2 failed start"
@@ -107,8 +108,9 @@ type outcome struct {
 	Never    bool          // it did not recover
 	Findings []finding
 
-	Comparison *comparison // only in an overload drill
-	Levels     *poolLevels // only in a pool drill
+	Comparison *comparison  // only in an overload drill
+	Levels     *poolLevels  // only in a pool drill
+	Stall      *stallResult // of a heavy stall
 
 	client              *drillClient
 	unfit               string // why it did not work before the event

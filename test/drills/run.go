@@ -48,10 +48,13 @@ func beDrill(text string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	run := runDrill
-	if request.isOverload() {
+	switch {
+	case request.isOverload():
 		run = runOverload
-	} else if request.isPool() {
+	case request.isPool():
 		run = runPool
+	case request.isHeavyStall():
+		run = runHeavyStall
 	}
 	results, err := run(ctx, request)
 	if err != nil {

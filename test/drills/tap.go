@@ -38,6 +38,8 @@ type tap struct {
 	polls       bool          // it uses the sentinels as pollingUser
 	unhindered  bool          // the site's slow network and its token service do not concern it
 
+	oneConnection bool // rueidis has one shared connection to each server
+
 	refuses                        atomic.Bool // dials fail, as if Redis were down
 	dials, commands, tokenRequests atomic.Int64
 
@@ -180,6 +182,9 @@ func (t *tap) rueidisOption() rueidis.ClientOption {
 		ReadBufferEachConn: 16 << 10, WriteBufferEachConn: 16 << 10, RingScaleEachConn: 8,
 	}
 	option.Dialer.Timeout = t.dialTimeout
+	if t.oneConnection {
+		option.PipelineMultiplex = -1
+	}
 	if s.topology == watched {
 		option.Sentinel.MasterSet = redistest.SentinelMaster
 	}

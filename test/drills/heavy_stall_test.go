@@ -1,0 +1,52 @@
+package main
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/lists"
+)
+
+func TestHeavyStallRules(t *testing.T) {
+	const over = grace + time.Millisecond
+	held := stallResult{ReadOverrun: time.Second, WriteOverrun: time.Second}
+	for name, test := range map[string]struct {
+		client     string
+		own, plain stallResult
+		want       []check
+	}{
+		"at the limits":            {"NewRueidis", stallResult{ReadOverrun: grace, WriteOverrun: grace}, held, nil},
+		"an overwritten write":     {"cache", stallResult{Overwritten: 1}, held, []check{overwrittenWrite}},
+		"as with the plain client": {"NewRueidis", stallResult{Overwritten: 1}, stallResult{Overwritten: 1}, nil},
+		"no acknowledgement":       {"cache", stallResult{Unacknowledged: 1}, held, []check{neverWorks}},
+		"a late read":              {"NewRueidis", stallResult{ReadOverrun: over}, held, []check{lateCall}},
+		"a late write":             {"NewRueidis", stallResult{WriteOverrun: over}, held, []check{lateCall}},
+	} {
+		judge := func(untimed bool) drillReport {
+			outcomes := lists.Map(eventNamed("heavy-stall").clientsOf([]string{test.client}), func(c *drillClient) *outcome {
+				o := &outcome{Client: c.name, Phase: steady, client: c, Stall: &test.plain}
+				if c.name == test.client {
+					o.Stall = &test.own
+				}
+				return o
+			})
+			judgeHeavyStall(outcomes, untimed)
+			return drillReport{drillRequest: drillRequest{Event: "heavy-stall"}, outcomes: outcomes}
+		}
+		checksOf := func(r drillReport) []check {
+			return lists.Map(of(r.outcomes, test.client, steady)[0].Findings, func(f finding) check { return f.Check })
+		}
+		report := judge(false)
+		if got := checksOf(report); !slices.Equal(got, test.want) {
+			t.Errorf("%s: got %v, want %v", name, got, test.want)
+		}
+		if text, unexpected := describeDrills([]drillReport{report}, nil, false); unexpected != len(test.want) {
+			t.Errorf("%s: %d unexpected failures:\n%s", name, unexpected, text)
+		}
+		untimed := lists.Filter(test.want, func(c check) bool { return c == overwrittenWrite })
+		if got := checksOf(judge(true)); !slices.Equal(got, untimed) {
+			t.Errorf("%s: an untimed drill finds %v, want %v", name, got, untimed)
+		}
+	}
+}
