@@ -17,12 +17,12 @@ import (
 	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
-// In a heavy stall, each client has one shared connection. Its writes alone time out often enough to fill the queue of
-// that connection twice: see tap.rueidisOption.
+// In a heavy stall, each client has one shared connection. Its writes time out often enough to fill the queue of that
+// connection many times. The clients take turns, so that the machine can carry that load.
 const (
-	stallWorkers  = 24 // each has a writer and a reader
-	stallDeadline = 100 * time.Millisecond
-	stallSettling = time.Second // after the last acknowledgement, for writes that are still on their way
+	stallWorkers  = 200 // each has a writer and a reader
+	stallDeadline = 50 * time.Millisecond
+	stallSettling = time.Second / 2 // after the last acknowledgement, for writes that are still on their way
 )
 
 var heavyStallEvents = []*drillEvent{
@@ -37,7 +37,7 @@ type stalledClient struct {
 	acknowledged [stallWorkers]int // 0 if no write has succeeded
 }
 
-// runHeavyStall stops a primary under heavy writes, and returns the outcome of each client.
+// runHeavyStall stops a primary under the heavy writes of each client, and returns their outcomes.
 func runHeavyStall(ctx context.Context, request drillRequest) (_ []*outcome, err error) {
 	e := eventNamed(request.Event)
 	d := &drill{event: e, untimed: request.Untimed}
@@ -50,52 +50,49 @@ func runHeavyStall(ctx context.Context, request drillRequest) (_ []*outcome, err
 	if err != nil {
 		return nil, err
 	}
-	var clients []*stalledClient
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go d.stalls.run(ctx)
+
+	var outcomes []*outcome
 	for _, client := range e.clientsOf(request.Clients) {
 		c := &stalledClient{actor: &actor{
 			drill: d, client: client, phase: steady, ownPrefix: fmt.Sprintf("drill:own:%s:", client.name),
 			tap: &tap{site: d.site, oneConnection: true},
 		}}
-		defer c.close(ctx)
-		if err := c.open(ctx); err != nil {
+		o, err := c.run(ctx, primary)
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", client.name, err)
 		}
-		clients = append(clients, c)
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	go d.stalls.run(ctx)
-
-	if err := stallUnderWrites(ctx, primary, clients); err != nil {
-		return nil, err
-	}
-	outcomes := make([]*outcome, len(clients))
-	for i, c := range clients {
-		if outcomes[i], err = c.outcome(ctx, primary); err != nil {
-			return nil, err
-		}
+		outcomes = append(outcomes, o)
 	}
 	judgeHeavyStall(outcomes, d.untimed)
 	return outcomes, ctx.Err()
 }
 
-func stallUnderWrites(ctx context.Context, primary *redistest.Server, clients []*stalledClient) error {
+// run opens the client, and takes it through a stall of its own.
+func (c *stalledClient) run(ctx context.Context, primary *redistest.Server) (*outcome, error) {
+	defer c.close(ctx)
+	if err := c.open(ctx); err != nil {
+		return nil, err
+	}
 	if err := primary.Pause(); err != nil {
-		return err
+		return nil, err
 	}
 	traffic, stop := context.WithTimeout(ctx, outage+workLimit)
 	defer stop()
 	var running sync.WaitGroup
-	for _, c := range clients {
-		for worker := range stallWorkers {
-			running.Go(func() { c.work(traffic, worker) })
-		}
+	for worker := range stallWorkers {
+		running.Go(func() { c.work(traffic, worker) })
 	}
 	time.Sleep(outage)
 	err := primary.Resume()
 	rig.MustEnd("calls", running.Wait)
+	if err != nil {
+		return nil, err
+	}
 	time.Sleep(stallSettling)
-	return err
+	return c.outcome(ctx, primary)
 }
 
 // open starts the client, and waits until it has a connection for its writes.
