@@ -14,7 +14,7 @@ import (
 //
 // A purpose decides only which goroutine waits for a dial, and whether the pool counts the connection. It does not
 // affect which server a connection reaches. A dial without a purpose works as it does in rueidis alone.
-type purpose uint8
+type purpose uint32
 
 const (
 	unstated     purpose = iota // the call takes no context, or rueidis dials for itself
@@ -23,9 +23,10 @@ const (
 	openShared                  // dial a shared connection, which is completed even if the caller leaves
 	growPool                    // dial an exclusive connection that the pool counts
 	openUnpooled                // dial a connection that the pool does not count, such as that of a stream
+	finishWrite                 // like useShared, but rueidis has accepted a write, whose caller now waits for it
 )
 
-func (p purpose) refusesDial() bool { return p == useShared || p == useExclusive }
+func (p purpose) refusesDial() bool { return p == useShared || p == useExclusive || p == finishWrite }
 
 type purposeKey struct{}
 
@@ -38,41 +39,29 @@ func purposeOf(ctx context.Context) purpose {
 // deadline from closing a shared connection.
 type callContext struct {
 	context.Context
-	purpose purpose
+	state   atomic.Uint32 // a purpose; only that of a detachedCall changes
+	ordered bool          // Err changes the purpose to finishWrite
 	// never is a channel that is never closed: see Done. It comes from the connector, because waiting on a
 	// package-level channel would stop the fake clock of testing/synctest.
 	never <-chan struct{}
-	// accepted is set when rueidis calls Err. rueidis does that once it has a connection, right before it queues the
-	// commands. The field is nil except for the writes of a detachedCall.
-	accepted *atomic.Bool
 }
 
 // withPurpose returns the context for one call of rueidis.
-func (c *connector) withPurpose(ctx context.Context, p purpose) context.Context {
-	return &callContext{Context: ctx, purpose: p, never: c.never}
+func (c *connector) withPurpose(ctx context.Context, p purpose) *callContext {
+	call := &callContext{Context: ctx, never: c.never}
+	call.state.Store(uint32(p))
+	return call
 }
 
-// currentPurpose ends openShared when rueidis has accepted a write. The caller then waits for rueidis, so rueidis must
-// see the end of the context.
-func (c *callContext) currentPurpose() purpose {
-	if c.accepted != nil && c.accepted.Load() {
-		return useShared
-	}
-	return c.purpose
-}
+func (c *callContext) purpose() purpose { return purpose(c.state.Load()) }
 
-// Err sets accepted before it looks at the context. So a caller whose context has ended, and who then finds accepted
-// unset, knows that its commands will never be sent.
-func (c *callContext) Err() error {
-	if c.accepted != nil {
-		c.accepted.Store(true)
-	}
-	return c.Context.Err()
+func (c *callContext) swapPurpose(p purpose) (previous purpose) {
+	return purpose(c.state.Swap(uint32(p)))
 }
 
 func (c *callContext) Value(key any) any {
 	if _, ok := key.(purposeKey); ok {
-		return c.currentPurpose()
+		return c.purpose()
 	}
 	return c.Context.Value(key)
 }
@@ -80,23 +69,33 @@ func (c *callContext) Value(key any) any {
 // Deadline hides the caller's deadline from rueidis on a shared connection. With a deadline, rueidis runs a lone
 // command synchronously and closes the connection on timeout, which would fail other callers' commands.
 func (c *callContext) Deadline() (deadline time.Time, ok bool) {
-	if c.purpose == useShared || c.purpose == openShared {
+	if p := c.purpose(); p == useShared || p == openShared || p == finishWrite {
 		return time.Time{}, false
 	}
 	return c.Context.Deadline()
 }
 
 func (c *callContext) Done() <-chan struct{} {
-	if c.currentPurpose() == openShared {
+	p := c.purpose()
+	if p == openShared {
 		// Hide the cancellation from Done, but not from Err. rueidis's handshake watches Done, so the connection is
 		// completed. A command first checks Err, so it is not sent after its caller has left.
 		return c.never
 	}
 	done := c.Context.Done()
-	if done == nil && c.currentPurpose() == useShared {
+	if done == nil && (p == useShared || p == finishWrite) {
 		return c.never // with nil, rueidis would use ClientOption.ConnWriteTimeout as the deadline
 	}
 	return done
+}
+
+// Err is what rueidis calls once it has a connection, right before it queues the commands. The purpose changes first.
+// So a caller whose context has ended, and who then finds another purpose, knows that its write will never be sent.
+func (c *callContext) Err() error {
+	if c.ordered {
+		c.swapPurpose(finishWrite)
+	}
+	return c.Context.Err()
 }
 
 // errUnconnected refuses a dial on a caller's goroutine.
