@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"syscall"
 	"testing"
 	"time"
 
@@ -133,13 +132,8 @@ func BenchmarkClusterPipeline(b *testing.B) {
 		keys[i] = fmt.Sprint(Prefix, i)
 		Check(b, redis.Do(ctx, redis.B().Set().Key(keys[i]).Value("value").Build()).Error())
 	}
-	cpuTime := func() int64 {
-		var usage syscall.Rusage
-		Check(b, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
-		return usage.Utime.Nano() + usage.Stime.Nano()
-	}
 	b.ReportAllocs()
-	before := cpuTime()
+	before := cpuTime(b)
 	for b.Loop() {
 		for i, key := range keys {
 			batch[i] = redis.B().Get().Key(key).Build()
@@ -150,5 +144,5 @@ func BenchmarkClusterPipeline(b *testing.B) {
 			}
 		}
 	}
-	b.ReportMetric(float64(cpuTime()-before)/float64(b.N), "cpu-ns/op")
+	b.ReportMetric(float64(cpuTime(b)-before)/float64(b.N), "cpu-ns/op")
 }
