@@ -26,7 +26,7 @@ groups:
             {{ else if eq $labels.nearcache_reason "disk" }}Redis cannot save its data (MISCONF) and stops writes for that: look at the server's disk and
             its log.
             {{ else if eq $labels.nearcache_reason "replicas" }}Fewer replicas are connected than min-replicas-to-write asks for (NOREPLICAS).
-            {{ else if eq $labels.nearcache_reason "busy" }}The server runs a long script (BUSY: SCRIPT KILL ends it) or loads its data (LOADING).
+            {{ else if eq $labels.nearcache_reason "busy" }}The server runs a long script (BUSY: SCRIPT KILL ends it) or loads its data (LOADING, which has a warning of its own).
             {{ else if eq $labels.nearcache_reason "cluster" }}The cluster is down (CLUSTERDOWN) or a replica has lost its primary: CLUSTER INFO.
             {{ else }}Redis has sent another error.{{ end }}
             The node's health has the error, and so has its log, under
