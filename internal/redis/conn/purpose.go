@@ -3,7 +3,6 @@ package conn
 import (
 	"context"
 	"errors"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -14,7 +13,7 @@ import (
 //
 // A purpose decides only which goroutine waits for a dial, and whether the pool counts the connection. It does not
 // affect which server a connection reaches. A dial without a purpose works as it does in rueidis alone.
-type purpose uint32
+type purpose uint8
 
 const (
 	unstated     purpose = iota // the call takes no context, or rueidis dials for itself
@@ -23,10 +22,9 @@ const (
 	openShared                  // dial a shared connection, which is completed even if the caller leaves
 	growPool                    // dial an exclusive connection that the pool counts
 	openUnpooled                // dial a connection that the pool does not count, such as that of a stream
-	finishWrite                 // like useShared, but rueidis has accepted a write, whose caller now waits for it
 )
 
-func (p purpose) refusesDial() bool { return p == useShared || p == useExclusive || p == finishWrite }
+func (p purpose) refusesDial() bool { return p == useShared || p == useExclusive }
 
 type purposeKey struct{}
 
@@ -39,8 +37,8 @@ func purposeOf(ctx context.Context) purpose {
 // deadline from closing a shared connection.
 type callContext struct {
 	context.Context
-	state   atomic.Uint32 // a purpose; only that of a detachedCall changes
-	ordered bool          // Err changes the purpose to finishWrite
+	purpose purpose
+	write   writeProgress
 	// never is a channel that is never closed: see Done. It comes from the connector, because waiting on a
 	// package-level channel would stop the fake clock of testing/synctest.
 	never <-chan struct{}
@@ -48,54 +46,47 @@ type callContext struct {
 
 // withPurpose returns the context for one call of rueidis.
 func (c *connector) withPurpose(ctx context.Context, p purpose) *callContext {
-	call := &callContext{Context: ctx, never: c.never}
-	call.state.Store(uint32(p))
-	return call
-}
-
-func (c *callContext) purpose() purpose { return purpose(c.state.Load()) }
-
-func (c *callContext) swapPurpose(p purpose) (previous purpose) {
-	return purpose(c.state.Swap(uint32(p)))
+	return &callContext{Context: ctx, purpose: p, never: c.never}
 }
 
 func (c *callContext) Value(key any) any {
-	if _, ok := key.(purposeKey); ok {
-		return c.purpose()
+	if _, ok := key.(purposeKey); !ok {
+		return c.Context.Value(key)
 	}
-	return c.Context.Value(key)
+	if awaited := c.write.endQueueing(); awaited { // rueidis is about to dial, which must now end with the context
+		return useShared
+	}
+	return c.purpose
+}
+
+// Err is what rueidis calls once it has a connection, right before it queues the commands.
+func (c *callContext) Err() error {
+	c.write.beginQueueing()
+	return c.Context.Err()
 }
 
 // Deadline hides the caller's deadline from rueidis on a shared connection. With a deadline, rueidis runs a lone
 // command synchronously and closes the connection on timeout, which would fail other callers' commands.
 func (c *callContext) Deadline() (deadline time.Time, ok bool) {
-	if p := c.purpose(); p == useShared || p == openShared || p == finishWrite {
+	if c.purpose == useShared || c.purpose == openShared {
 		return time.Time{}, false
 	}
 	return c.Context.Deadline()
 }
 
+// Done is what rueidis calls during a handshake, and once it has queued the commands.
 func (c *callContext) Done() <-chan struct{} {
-	p := c.purpose()
-	if p == openShared {
+	awaited := c.write.endQueueing()
+	if c.purpose == openShared && !awaited {
 		// Hide the cancellation from Done, but not from Err. rueidis's handshake watches Done, so the connection is
 		// completed. A command first checks Err, so it is not sent after its caller has left.
 		return c.never
 	}
 	done := c.Context.Done()
-	if done == nil && (p == useShared || p == finishWrite) {
+	if done == nil && c.purpose == useShared {
 		return c.never // with nil, rueidis would use ClientOption.ConnWriteTimeout as the deadline
 	}
 	return done
-}
-
-// Err is what rueidis calls once it has a connection, right before it queues the commands. The purpose changes first.
-// So a caller whose context has ended, and who then finds another purpose, knows that its write will never be sent.
-func (c *callContext) Err() error {
-	if c.ordered {
-		c.swapPurpose(finishWrite)
-	}
-	return c.Context.Err()
 }
 
 // errUnconnected refuses a dial on a caller's goroutine.

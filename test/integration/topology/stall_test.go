@@ -2,7 +2,9 @@ package topology_test
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
+	"net"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -11,6 +13,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/background"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -81,6 +84,16 @@ func TestStalledShardLosesNoWriteAndDelaysNoOther(t *testing.T) {
 		for i := range 100 {
 			Check(t, client.Do(Bounded(t), client.B().Set().Key(healthy).Value(strconv.Itoa(i)).Build()).Error())
 		}
+		var returned atomic.Int32 // rueidis sends these to any node
+		for range 300 {
+			go func() {
+				ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+				defer cancel()
+				client.Do(ctx, client.B().Publish().Channel("news").Message("late").Build())
+				returned.Add(1)
+			}()
+		}
+		Eventually(t, "commands without a key have returned", func() bool { return returned.Load() == 300 })
 		ctx, cancel := context.WithCancel(t.Context())
 		both := make(chan []rueidis.RedisResult, 1)
 		go func() {
@@ -108,4 +121,55 @@ func TestStalledPrimaryOfSentinelsLosesNoWrite(t *testing.T) {
 	primary, err := sentinels.Primary(t.Context())
 	Check(t, err)
 	expectStallToLoseNoWrite(t, client, primary, Prefix+"k", func() {})
+}
+
+// A write follows ASK to a node that it must dial. Neither that write nor another one waits for the dial, which goes on.
+func TestRedirectedWriteLeavesDuringADial(t *testing.T) {
+	t.Parallel()
+	var slowAddress atomic.Value
+	var cancelledDials atomic.Int32
+	dialing, proceed := make(chan struct{}, 100), make(chan struct{})
+	n := StartCluster(t, redistest.ClusterConfig{Replicas: -1}, func(o *nearcache.Options) {
+		OneConnection(o)
+		o.Redis.Dialer.Timeout = Endless
+		o.Redis.DialCtxFn = func(ctx context.Context, to string, dialer *net.Dialer, _ *tls.Config) (net.Conn, error) {
+			if to == slowAddress.Load() {
+				dialing <- struct{}{}
+				if background.Wait(ctx, proceed) != nil {
+					cancelledDials.Add(1)
+				}
+			}
+			return dialer.DialContext(ctx, "tcp", to)
+		}
+	})
+	client, err := n.Client.Rueidis()
+	Check(t, err)
+	write := func(ctx context.Context) error {
+		return client.Do(ctx, client.B().Incr().Key(Prefix+"k").Build()).Error()
+	}
+	source := n.OwnerOf(t, "k")
+	added, err := n.AddPrimary(t.Context())
+	Check(t, err)
+	slowAddress.Store(added.Addr())
+	_, err = n.BeginMigration(t.Context(), n.SlotOf(t, "k"), added)
+	Check(t, err)
+
+	for redirections := 1; redirections <= 2; redirections++ {
+		ctx, cancel := context.WithCancel(t.Context())
+		result := make(chan error, 1)
+		go func() { result <- write(ctx) }()
+		Eventually(t, "the write is redirected", func() bool { return Rejected(t, source, "incr") == redirections })
+		if redirections == 1 {
+			Receive(t, "the dial", dialing)
+		}
+		cancel()
+		if err := Receive(t, "the cancelled write", result); !errors.Is(err, context.Canceled) {
+			t.Errorf("the cancelled write returned %v", err)
+		}
+	}
+	close(proceed)
+	Check(t, write(Bounded(t)))
+	if cancelled, sent := cancelledDials.Load(), Calls(t, added, "incr"); cancelled > 0 || sent != 1 {
+		t.Errorf("%d dials were cancelled, and %d writes have arrived; want 0 and 1", cancelled, sent)
+	}
 }
