@@ -8,10 +8,11 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-const unansweredLog = "Redis answers heartbeats, but no read or write"
+const unansweredLog = "Redis answers no read or write"
 
 // A slowNode has a Redis whose data connections can be slow. Its dials never time out.
 type slowNode struct {
@@ -22,10 +23,13 @@ type slowNode struct {
 	reads  int
 }
 
-func openSlowNode(t *testing.T) *slowNode {
+func openSlowNode(t *testing.T, changes ...func(*nearcache.Options)) *slowNode {
 	n := &slowNode{server: StartMemory(t)}
 	options := OptionsFor(n.server)
 	options.Logger, options.Redis.Dialer.Timeout = n.logs.Logger(), time.Minute
+	for _, change := range changes {
+		change(&options)
+	}
 	n.client = Open(t, options)
 	n.cache = StringCache(t, n.client, FromSource)
 	return n
@@ -90,6 +94,24 @@ func TestUnansweredReadsAreReportedOnce(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestUnansweredReadsAreLoggedWithRequireBus(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		bus, err := broadcast.New(broadcast.Options{Transport: broadcast.NewNetwork(broadcast.NetworkOptions{}).Transport()})
+		Check(t, err)
+		t.Cleanup(func() { Check(t, bus.Close(context.Background())) })
+		n := openSlowNode(t, func(o *nearcache.Options) { o.Tracking, o.Bus = nearcache.RequireBus, bus })
+		n.server.DelayReplies(tooSlow)
+		for range 60 {
+			n.miss(t, time.Second)
+			time.Sleep(time.Second)
+		}
+		if n.lines() != 1 {
+			t.Errorf("want one line:\n%s", &n.logs)
+		}
+		n.server.DelayReplies(0)
+	})
 }
 
 func TestOccasionalTimeoutsAreNotReported(t *testing.T) {
