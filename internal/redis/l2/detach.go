@@ -9,13 +9,7 @@ import (
 
 // RunDetached runs do to completion, but returns as soon as ctx ends, so that a cancelled request does not cancel its
 // invalidation. WaitPending then waits for do, and for the deletions of the written keys that do queues.
-//
-// If do writes values, it runs after the late writes of their keys. RunDetached fails without calling do if those take
-// longer than RemoteTimeout.
 func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error, written ...string) error {
-	if earlier := r.late.of(written...); earlier != nil {
-		do = r.after(earlier, do)
-	}
 	if ctx.Done() == nil {
 		return do(ctx)
 	}
@@ -24,24 +18,15 @@ func (r *Store) RunDetached(ctx context.Context, do func(context.Context) error,
 		return result
 	}
 	ticket := r.PendingDeletions.NewTicket()
-	allowWrites := r.beginLate(written...)
+	endLate := r.beginLate(written...)
 	r.Work.More()
 	go func() {
 		defer r.Work.End()
+		defer endLate()
 		<-late //nolint:errcheck // the caller has already failed, and do queues what the node retries
-		allowWrites()
 		ticket.End(written...)
 	}()
 	return background.Cause(ctx)
-}
-
-func (r *Store) after(earlier earlierWrites, do func(context.Context) error) func(context.Context) error {
-	return func(ctx context.Context) error {
-		if err := earlier.await(ctx, r.RemoteTimeout); err != nil {
-			return err
-		}
-		return do(ctx)
-	}
 }
 
 // goAndWait runs do on a goroutine that Close waits for, with the values of ctx. If ctx ends first, do goes on, and

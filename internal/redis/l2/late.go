@@ -6,14 +6,13 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// lateWrites holds the writes of values that go on after their callers have left. This node's later writes of the same
-// keys wait for them. Otherwise:
+// lateWrites holds the writes of values that go on after their callers have left. A later write of the same key
+// succeeds on this node only after them. Otherwise:
 //
 //  1. A Set times out, while its goroutine waits for a connection or for room in its queue.
 //  2. Redis answers again, and acknowledges the caller's next Set.
@@ -27,12 +26,43 @@ type lateWrites struct {
 	newest map[string]chan struct{} // by key; closed when that write and the key's earlier ones have ended
 }
 
-// earlierWrites are the late writes for which one write must wait.
-type earlierWrites []chan struct{}
+// AwaitLateWrites waits for the late writes that keys have now, until ctx ends or for RemoteTimeout. It returns nil, or
+// one result per key. After an error, the caller still sends its write, but must report that error in place of a
+// success. So writes that fail anyway never queue behind each other.
+func (r *Store) AwaitLateWrites(ctx context.Context, keys ...string) (failures []error) {
+	earlier := r.late.of(keys)
+	if earlier == nil {
+		return nil
+	}
+	ctx, cancel := background.WithTimeout(ctx, r.RemoteTimeout)
+	defer cancel()
+	return lists.Map(earlier, func(ended chan struct{}) error {
+		if ended == nil {
+			return nil
+		}
+		select {
+		case <-ended: // it counts even if another key has used up the time
+			return nil
+		default:
+		}
+		if err := background.Wait(ctx, ended); err != nil {
+			return fmt.Errorf("an earlier write of the key has no reply yet, and may overwrite this one: %w", err)
+		}
+		return nil
+	})
+}
 
-// of returns the late writes of keys. Call it before the caller of the new write can leave, so that the new write never
-// waits for a later one.
-func (l *lateWrites) of(keys ...string) earlierWrites {
+// beginLate records that a write of values goes on without its caller, until end is called.
+func (r *Store) beginLate(keys ...string) (end func()) {
+	kept := lists.Filter(keys, r.Caches.KeepsLateValue)
+	if len(kept) == 0 {
+		return func() {}
+	}
+	return r.late.add(kept)
+}
+
+// of returns the newest late write of each key, or nil if no key has one.
+func (l *lateWrites) of(keys []string) []chan struct{} {
 	if l.count.Load() == 0 {
 		return nil
 	}
@@ -41,13 +71,11 @@ func (l *lateWrites) of(keys ...string) earlierWrites {
 	return l.ofLocked(keys)
 }
 
-func (l *lateWrites) ofLocked(keys []string) (earlier earlierWrites) {
-	for _, key := range keys {
-		if ended := l.newest[key]; ended != nil {
-			earlier = append(earlier, ended)
-		}
+func (l *lateWrites) ofLocked(keys []string) []chan struct{} {
+	if !slices.ContainsFunc(keys, func(key string) bool { return l.newest[key] != nil }) {
+		return nil
 	}
-	return slices.Compact(earlier)
+	return lists.Map(keys, func(key string) chan struct{} { return l.newest[key] })
 }
 
 // add lists a write of keys until end is called. end waits for the earlier writes of those keys.
@@ -62,7 +90,9 @@ func (l *lateWrites) add(keys []string) (end func()) {
 	l.count.Store(int64(len(l.newest)))
 	return func() {
 		for _, other := range earlier {
-			<-other
+			if other != nil {
+				<-other
+			}
 		}
 		l.remove(keys, ended)
 		close(ended)
@@ -81,28 +111,4 @@ func (l *lateWrites) remove(keys []string, ended chan struct{}) {
 		l.newest = nil // a map keeps the memory of its largest size
 	}
 	l.count.Store(int64(len(l.newest)))
-}
-
-// await waits for the writes. After an error, the new write must not be sent. So the writes of a key cannot pile up.
-func (earlier earlierWrites) await(ctx context.Context, timeout time.Duration) error {
-	if len(earlier) == 0 {
-		return nil
-	}
-	ctx, cancel := background.WithTimeout(ctx, timeout)
-	defer cancel()
-	for _, ended := range earlier {
-		if err := background.Wait(ctx, ended); err != nil {
-			return fmt.Errorf("an earlier write of the key has no reply yet: %w", err)
-		}
-	}
-	return nil
-}
-
-// beginLate records that a write of values goes on without its caller, until end is called.
-func (r *Store) beginLate(keys ...string) (end func()) {
-	kept := lists.Filter(keys, r.Caches.KeepsLateValue)
-	if len(kept) == 0 {
-		return func() {}
-	}
-	return r.late.add(kept)
 }

@@ -3,9 +3,8 @@ package write_test
 import (
 	"context"
 	"errors"
-	"runtime"
+	"maps"
 	"slices"
-	"strconv"
 	"testing"
 	"time"
 
@@ -14,7 +13,7 @@ import (
 )
 
 // stringWrites are the writes of a value, which go on if their caller leaves.
-var stringWrites = map[string]func(ctx context.Context, cache *nearcache.Cache[string], key, value string) error{
+var stringWrites = map[string]stringWrite{
 	"Set": func(ctx context.Context, cache *nearcache.Cache[string], key, value string) error {
 		return cache.Set(ctx, key, value)
 	},
@@ -23,9 +22,16 @@ var stringWrites = map[string]func(ctx context.Context, cache *nearcache.Cache[s
 	},
 }
 
+func update(ctx context.Context, cache *nearcache.Cache[string], key, value string) error {
+	_, err := cache.Update(ctx, key, func(string, bool) (string, error) { return value, nil })
+	return err
+}
+
+type stringWrite = func(ctx context.Context, cache *nearcache.Cache[string], key, value string) error
+
 // withLateValue returns a cache whose key "k" gets the value "late" after a delay, although its caller has left.
 func withLateValue(
-	t *testing.T, write string, delay time.Duration, load func(context.Context, string) (string, error),
+	t *testing.T, write stringWrite, delay time.Duration, load func(context.Context, string) (string, error),
 ) (*Memory, *nearcache.Cache[string]) {
 	server := StartMemory(t)
 	server.Observe(func(command []string) {
@@ -38,7 +44,7 @@ func withLateValue(
 	cache := StringCache(t, Open(t, options), load)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
-	if err := stringWrites[write](ctx, cache, "k", "late"); !errors.Is(err, context.DeadlineExceeded) {
+	if err := write(ctx, cache, "k", "late"); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("the first write returned %v", err)
 	}
 	return server, cache
@@ -46,111 +52,89 @@ func withLateValue(
 
 func TestLateValueOverwritesNoLaterWrite(t *testing.T) {
 	t.Parallel()
-	later := map[string]func(*testing.T, *nearcache.Cache[string]) (want string){
-		"Delete": func(t *testing.T, cache *nearcache.Cache[string]) string {
-			Check(t, cache.Delete(t.Context(), "k"))
-			return ""
-		},
-		"Update": func(t *testing.T, cache *nearcache.Cache[string]) string {
-			_, err := cache.Update(t.Context(), "k", func(string, bool) (string, error) { return "new", nil })
-			Check(t, err)
-			return "new"
-		},
-	}
-	for name, write := range stringWrites {
-		later[name] = func(t *testing.T, cache *nearcache.Cache[string]) string {
-			Check(t, write(t.Context(), cache, "k", "new"))
-			return "new"
-		}
-	}
-	for first := range stringWrites {
-		for second, write := range later {
+	writes := maps.Clone(stringWrites)
+	writes["Update"] = update
+	for first, late := range writes {
+		for second, write := range writes {
 			RunVirtual(t, first+" and "+second, func(t *testing.T) {
-				server, cache := withLateValue(t, first, 200*time.Millisecond, nil)
-				want := write(t, cache)
+				server, cache := withLateValue(t, late, 200*time.Millisecond, nil)
+				Check(t, write(t.Context(), cache, "k", "new"))
 				time.Sleep(time.Second)
-				if held, _ := Stored(t, server, Prefix+"k"); held != want {
-					t.Errorf("Redis holds %q, want %q", held, want)
+				if held, _ := Stored(t, server, Prefix+"k"); held != "new" {
+					t.Errorf("Redis holds %q", held)
 				}
 			})
 		}
-	}
-}
-
-// A write with an ended context is still sent, so the last one of a series must stay.
-func TestCancelledWritesKeepTheirOrder(t *testing.T) {
-	t.Parallel()
-	for name, write := range stringWrites {
-		RunVirtual(t, name, func(t *testing.T) {
-			server := StartMemory(t)
-			cache := StringCache(t, Open(t, OptionsFor(server)), nil)
-			ctx, cancel := context.WithCancel(t.Context())
-			cancel()
-			for i := range 100 {
-				_ = write(ctx, cache, "k", strconv.Itoa(i)) // it returns the context's error
-			}
+		RunVirtual(t, first+" and Delete", func(t *testing.T) {
+			server, cache := withLateValue(t, late, 200*time.Millisecond, nil)
+			Check(t, cache.Delete(t.Context(), "k"))
 			time.Sleep(time.Second)
-			if held, _ := Stored(t, server, Prefix+"k"); held != "99" {
+			if held, exists := Stored(t, server, Prefix+"k"); exists {
 				t.Errorf("Redis holds %q", held)
 			}
 		})
 	}
 }
 
-// On a hung connection, a late value blocks only its own key, and only until the node gives up that connection.
-func TestHungLateValueBlocksOnlyItsKey(t *testing.T) {
-	t.Parallel()
-	const hang = 50 * time.Second
-	for name, write := range stringWrites {
-		RunVirtual(t, name, func(t *testing.T) {
-			server, cache := withLateValue(t, "Set", hang, nil)
-			Check(t, write(t.Context(), cache, "other", "new"))
-			began := time.Now()
-			if err := write(t.Context(), cache, "k", "held back"); !errors.Is(err, nearcache.ErrUnavailable) {
-				t.Errorf("a write of the key returned %v", err)
+// On a hung connection, a late value fails only the writes of its key, until the node gives up that connection.
+func TestHungLateValueFailsOnlyItsKey(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server, cache := withLateValue(t, stringWrites["Set"], 50*time.Second, nil)
+		wantOnlyKey := func(err, want error) {
+			t.Helper()
+			if byKey := KeyErrorsOf(t, err); len(byKey) != 1 || !errors.Is(byKey["k"], want) {
+				t.Errorf("got %v, want %v for the one key", err, want)
 			}
-			if err := cache.Delete(t.Context(), "k"); !errors.Is(err, nearcache.ErrPending) {
-				t.Errorf("a deletion of the key returned %v", err)
-			}
-			if took := time.Since(began); took > 2*nearcache.DefaultRemoteTimeout {
-				t.Errorf("both took %v", took)
-			}
-			time.Sleep(3 * time.Second)
-			if held, exists := Stored(t, server, Prefix+"k"); exists {
-				t.Errorf("the write that was held back has stored %q", held)
-			}
-			Check(t, write(t.Context(), cache, "k", "new"))
-		})
-	}
+		}
+		began := time.Now()
+		wantOnlyKey(cache.SetMany(t.Context(), map[string]string{"k": "new", "other": "new"}), nearcache.ErrUnavailable)
+		Want(t, cache, "other", "new")
+		wantOnlyKey(cache.DeleteMany(t.Context(), []string{"k", "other"}), nearcache.ErrPending)
+		if _, exists := Stored(t, server, Prefix+"other"); exists {
+			t.Error("the other key was not deleted")
+		}
+		if took := time.Since(began); took > 3*nearcache.DefaultRemoteTimeout {
+			t.Errorf("both batches took %v", took)
+		}
+		if err := cache.Set(t.Context(), "k", "new"); !errors.Is(err, nearcache.ErrUnavailable) {
+			t.Errorf("Set returned %v", err)
+		}
+		time.Sleep(3 * time.Second)
+		Check(t, cache.Set(t.Context(), "k", "new"))
+	})
 }
 
 // A cache with a loader deletes the key after a late value, so its invalidations need not wait.
 func TestLateValueDelaysNoInvalidationOfALoadedItem(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
-		_, cache := withLateValue(t, "Set", 50*time.Second, FromSource)
+		_, cache := withLateValue(t, stringWrites["Set"], 50*time.Second, FromSource)
 		Check(t, cache.Invalidate(t.Context(), "k"))
 	})
 }
 
-// Cancelled writes of one key arrive ten times as fast as Redis answers them in order.
-func TestCancelledWritesOfAHotKeyDoNotPileUp(t *testing.T) {
-	const pace = time.Millisecond
-	VirtualAlone(t, func(t *testing.T) {
-		server := StartMemory(t)
-		cache := StringCache(t, Open(t, OptionsFor(server)), nil)
-		server.SetLatency(5 * pace)
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
-		before := runtime.NumGoroutine()
-		for range 5000 {
-			_ = cache.Set(ctx, "k", "cancelled") // it returns the context's error
-			time.Sleep(pace)
-		}
-		const waiting = int(nearcache.DefaultRemoteTimeout / pace)
-		if added := runtime.NumGoroutine() - before; added > 3*waiting {
-			t.Errorf("%d more goroutines, want at most three for each of %d writes", added, waiting)
-		}
-		time.Sleep(2 * nearcache.DefaultRemoteTimeout)
-		Check(t, cache.Set(t.Context(), "k", "new"))
-	})
+// Cancelled writes of one key arrive ten times in each round trip. All are sent, and they hold up no patient caller.
+func TestCancelledWritesOfAHotKeyDoNotQueue(t *testing.T) {
+	t.Parallel()
+	const cancelled, roundTrip = 1000, 10 * time.Millisecond
+	for name, write := range stringWrites {
+		RunVirtual(t, name, func(t *testing.T) {
+			server := StartMemory(t)
+			cache := StringCache(t, Open(t, OptionsFor(server)), nil)
+			server.SetLatency(roundTrip / 2)
+			ended, cancel := context.WithCancel(t.Context())
+			cancel()
+			for range cancelled {
+				_ = write(ended, cache, "k", "cancelled") // it returns the context's error
+				time.Sleep(roundTrip / 10)
+			}
+			ctx, stop := context.WithTimeout(t.Context(), 3*roundTrip)
+			defer stop()
+			Check(t, write(ctx, cache, "k", "new"))
+			time.Sleep(time.Second)
+			Want(t, cache, "k", "new")
+			if sent := Calls(t, server, "set"); sent < cancelled+1 {
+				t.Errorf("%d of %d writes were sent", sent, cancelled+1)
+			}
+		})
+	}
 }
