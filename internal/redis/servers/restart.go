@@ -37,7 +37,7 @@ func (s *Server) checkRestart(ctx context.Context, known string) (judged string)
 	if unanswered || info.Int("loading") == 1 {
 		return known // the next check asks again
 	}
-	if startedFromSnapshot(info) {
+	if startedFromSnapshot(info) && s.InTopology() { // a former primary may return before its connections have closed
 		s.pool.Logger.LogAttrs(ctx, slog.LevelWarn,
 			"nearcache: Redis has restarted from a snapshot: if it crashed, values that were deleted since then may be back",
 			slog.String("server", s.Node.Address), slog.String("remedy", snapshotRemedy))
