@@ -23,7 +23,8 @@ func judgeHeavyStall(outcomes []*outcome, untimed bool) {
 		}
 		own, plain := o.Stall, of(outcomes, o.client.plain, steady)[0].Stall
 		if own.Overwritten > 0 && plain.Overwritten == 0 {
-			o.find(overwrittenWrite, "earlier writes have replaced %d of %d acknowledged ones", own.Overwritten, stallWorkers)
+			o.find(overwrittenWrite, "earlier writes have replaced %d of %d acknowledged ones",
+				own.Overwritten, stallWorkers)
 		}
 		if untimed {
 			continue

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -29,22 +30,21 @@ func update(ctx context.Context, cache *nearcache.Cache[string], key, value stri
 
 type stringWrite = func(ctx context.Context, cache *nearcache.Cache[string], key, value string) error
 
-// withLateValue returns a cache whose key "k" gets the value "late" after a delay, although its caller has left.
+// withLateValue returns a cache whose key "k" gets a value after a delay, although its caller has left. The value
+// is large, so that it takes a connection of its own.
 func withLateValue(
 	t *testing.T, write stringWrite, delay time.Duration, load func(context.Context, string) (string, error),
 ) (*Memory, *nearcache.Cache[string]) {
-	server := StartMemory(t)
+	server, late := StartMemory(t), strings.Repeat("late", 64<<10)
 	server.Observe(func(command []string) {
-		if slices.Contains(command, "late") {
+		if slices.Contains(command, late) {
 			time.Sleep(delay)
 		}
 	})
-	options := OptionsFor(server)
-	options.Redis.PipelineMultiplex = 8 // later writes all but surely take other connections
-	cache := StringCache(t, Open(t, options), load)
+	cache := StringCache(t, Open(t, OptionsFor(server)), load)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
-	if err := write(ctx, cache, "k", "late"); !errors.Is(err, context.DeadlineExceeded) {
+	if err := write(ctx, cache, "k", late); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("the first write returned %v", err)
 	}
 	return server, cache
@@ -61,7 +61,7 @@ func TestLateValueOverwritesNoLaterWrite(t *testing.T) {
 				Check(t, write(t.Context(), cache, "k", "new"))
 				time.Sleep(time.Second)
 				if held, _ := Stored(t, server, Prefix+"k"); held != "new" {
-					t.Errorf("Redis holds %q", held)
+					t.Errorf("Redis holds %.20q", held)
 				}
 			})
 		}
@@ -70,7 +70,7 @@ func TestLateValueOverwritesNoLaterWrite(t *testing.T) {
 			Check(t, cache.Delete(t.Context(), "k"))
 			time.Sleep(time.Second)
 			if held, exists := Stored(t, server, Prefix+"k"); exists {
-				t.Errorf("Redis holds %q", held)
+				t.Errorf("Redis holds %.20q", held)
 			}
 		})
 	}
