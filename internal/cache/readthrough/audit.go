@@ -22,10 +22,12 @@ func (p *Pipeline) FromRedis(ctx context.Context, key string) (erased.Value, l2.
 }
 
 // FromSource calls the loader and returns its result. It stores nothing.
-func (p *Pipeline) FromSource(ctx context.Context, origin reqctx.Origin, key string, getFunc Loader) (erased.Value, error) {
+func (p *Pipeline) FromSource(
+	ctx context.Context, origin reqctx.Origin, key string, own OwnLoader,
+) (erased.Value, error) {
 	pl := p.newPlan(&noStoreStrategy)
 	pl.asksRedis, pl.priority, pl.origin = false, inflight.Background, origin
-	pl.load, pl.loadMany = p.loaders(getFunc, false)
+	pl.load, pl.loadMany = p.loaders(own, false)
 	o := p.outcomeOf(inflight.Outside(ctx), pl, key)
 	if o.stale != nil {
 		o.err = p.staleInput(o.stale)

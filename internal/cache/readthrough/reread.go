@@ -25,7 +25,7 @@ func (p *Pipeline) Reread(
 	ctx context.Context, keys []string, origin reqctx.Origin, mode RereadMode,
 ) (unstorable map[string]bool) {
 	q := p.Query(ctx, Options{Flags: Optional})
-	pl := p.planRead(ctx, q, nil, len(keys), len(keys) > 1)
+	pl := p.planRead(ctx, q, OwnLoader{}, len(keys), len(keys) > 1)
 	takesLeases := pl.leasesMissing()
 	pl.origin, pl.ignoresLeases = origin, mode == FetchOnly
 	if mode != LoadMissing {

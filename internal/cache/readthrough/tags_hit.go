@@ -35,7 +35,7 @@ func (p *Pipeline) Cached(ctx context.Context, head, tail string, q Query) (foun
 		return nil, hash
 	}
 	if p.NeedsHooks(q, found) {
-		p.AfterHit(ctx, Lookup{head + tail, hash, found, result}, q, nil)
+		p.AfterHit(ctx, Lookup{head + tail, hash, found, result}, q)
 	}
 	return found, hash
 }
