@@ -7,7 +7,7 @@ import (
 )
 
 // The two kinds of loader are interfaces, because wrapping a typed function in a closure would cost each hit of GetFunc
-// an allocation. Both get the user's keys.
+// or GetManyFunc an allocation. Both get the user's keys.
 
 // A KeyLoader loads one item.
 type KeyLoader interface {
