@@ -31,6 +31,10 @@ func (l OwnLoader) Exists() bool { return l.Key != nil || l.Batch != nil }
 // Loads reports whether the cache has Load or LoadMany.
 func (p *Pipeline) Loads() bool { return p.Load != nil || p.LoadMany != nil }
 
+// Reloads reports whether every item can be loaded again, by the cache or by its readers. An item that Redis lacks may
+// then exist.
+func (p *Pipeline) Reloads() bool { return p.Loads() || p.LoadPerCall }
+
 // loaders picks the loader of a read, and returns nil for the other kind. A batch prefers LoadMany to Load.
 func (p *Pipeline) loaders(own OwnLoader, batch bool) (KeyLoader, BatchLoader) {
 	switch {
