@@ -190,6 +190,22 @@ func BenchmarkGetMany(b *testing.B) {
 	})
 }
 
+func BenchmarkGetManyFunc(b *testing.B) {
+	ctx := b.Context()
+	client, cache := benchCache(b)
+	load := func(ctx context.Context, keys []string) (map[string]*benchItem, error) {
+		items := make(map[string]*benchItem)
+		for _, key := range keys {
+			items[key], _ = loadBenchItem(ctx, key)
+		}
+		return items, nil
+	}
+	measureHits(b, client, batchOf(stringKey), func(keys []string) error {
+		_, err := cache.GetManyFunc(ctx, keys, load)
+		return err
+	})
+}
+
 func BenchmarkKeyedGetMany(b *testing.B) {
 	b.Run("int64", keyedGetMany(numberKey))
 	b.Run("struct", keyedGetMany(structKey))

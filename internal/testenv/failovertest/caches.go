@@ -16,6 +16,9 @@ const ttl = 10 * time.Minute
 // A cache is a Cache or a Tagged.
 type cache interface {
 	nearcache.Items[string]
+	GetManyFunc(
+		context.Context, []string, func(context.Context, []string) (map[string]string, error), ...nearcache.ReadOption,
+	) (map[string]string, error)
 	Update(context.Context, string, func(string, bool) (string, error), ...nearcache.WriteOption) (string, error)
 	DeleteMany(context.Context, []string) error
 	Close(context.Context) error

@@ -20,6 +20,7 @@ type recipe struct {
 	name    string
 	tagged  bool
 	batches bool // the cache has LoadMany instead of Load
+	perCall bool // the cache has LoadPerCall instead of Load
 	through bool // Store or Remove changes the row
 	write   write
 }
@@ -35,6 +36,9 @@ var recipes = []recipe{
 	{name: "Store", through: true, write: setTo(newRow)},
 	{name: "Update", through: true, write: updateTo(newRow)},
 	{name: "Remove", through: true, write: deleteItem},
+	{name: "LoadPerCall", perCall: true, write: invalidateItem},
+	{name: "LoadPerCall.InvalidateTag", perCall: true, tagged: true, write: invalidateTag},
+	{name: "LoadPerCall.Store", perCall: true, through: true, write: setTo(newRow)},
 }
 
 // A table is the part of the database that one recipe changes.
@@ -77,9 +81,12 @@ func (t *table) loadMany(ctx context.Context, keys []string) (map[string]string,
 }
 
 func (t *table) config() (config nearcache.Config[string]) {
-	if t.batches {
+	switch {
+	case t.perCall:
+		config.LoadPerCall = true
+	case t.batches:
 		config.LoadMany = t.loadMany
-	} else {
+	default:
 		config.Load = t.load
 	}
 	if t.through {
@@ -89,11 +96,20 @@ func (t *table) config() (config nearcache.Config[string]) {
 	return config
 }
 
+func (t *table) read(
+	ctx context.Context, reader handle, keys []string, options ...nearcache.ReadOption,
+) (map[string]string, error) {
+	if t.perCall {
+		return reader.GetManyFunc(ctx, keys, t.loadMany, options...)
+	}
+	return reader.GetMany(ctx, keys, options...)
+}
+
 // fill reads the keys until Redis answers for all of them.
 func (t *table) fill(ctx context.Context, keys []string) error {
 	for {
 		before := t.loads.Load()
-		_, err := t.other.GetMany(ctx, keys, nearcache.BypassL1)
+		_, err := t.read(ctx, t.other, keys, nearcache.BypassL1)
 		if err = errors.Join(err, ctx.Err()); err != nil || t.loads.Load() == before {
 			return err
 		}
@@ -154,7 +170,7 @@ func (r *Rows) Wrong(ctx context.Context) (wrong []string, _ error) {
 		}
 		for _, reader := range []handle{t.other, t.writer} {
 			for _, options := range [][]nearcache.ReadOption{nil, {nearcache.Fresh()}} {
-				values, err := reader.GetMany(ctx, r.keys, options...)
+				values, err := t.read(ctx, reader, r.keys, options...)
 				if err != nil {
 					return nil, fmt.Errorf("failovertest: read %s: %w", reader.prefix, err)
 				}

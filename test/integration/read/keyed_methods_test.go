@@ -114,11 +114,13 @@ func (p *positive) UnmarshalText(text []byte) error {
 // errorsBeyondItems calls each method that takes a key and that Items lacks. It returns their errors by name.
 func errorsBeyondItems(ctx context.Context, keyed *nearcache.Keyed[positive, string], key positive) map[string]error {
 	load := func(context.Context, positive) (string, error) { return "v", nil }
+	loadMany := func(context.Context, []positive) (map[positive]string, error) { return nil, nil }
 	errorOf := func(_ any, err error) error { return err }
 	return map[string]error{
 		"GetFunc":     errorOf(keyed.GetFunc(ctx, key, load)),
 		"GetItem":     errorOf(keyed.GetItem(ctx, key)),
 		"GetItemFunc": errorOf(keyed.GetItemFunc(ctx, key, load)),
+		"GetManyFunc": errorOf(keyed.GetManyFunc(ctx, []positive{key}, loadMany)),
 		"Warm":        keyed.Warm(ctx, slices.Values([]positive{key, 7}), nearcache.BulkOptions{}),
 		"SetMany":     keyed.SetMany(ctx, map[positive]string{key: "v", 8: "v"}),
 		"Update":      errorOf(keyed.Update(ctx, key, func(string, bool) (string, error) { return "v", nil })),
@@ -172,6 +174,24 @@ func TestKeyedOnAnImplementationOfOnlyItems(t *testing.T) {
 				t.Fatalf("%s: %v", method, err)
 			}
 			Mentions(t, err, "onlyItems", "a type that embeds one")
+		}
+	})
+}
+
+// A withoutGetManyFunc has every other method of Cache, as a wrapper from before that method has.
+type withoutGetManyFunc struct {
+	*nearcache.Cache[string]
+	GetManyFunc struct{} // hides the method
+}
+
+func TestKeyedOnAWrapperWithoutGetManyFunc(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), Always("v"))
+		keyed := keyedOn[positive](t, withoutGetManyFunc{Cache: cache})
+		for method, err := range errorsBeyondItems(t.Context(), keyed, 1) {
+			if isRefused := errors.Is(err, errors.ErrUnsupported); isRefused != (method == "GetManyFunc") {
+				t.Errorf("%s: %v", method, err)
+			}
 		}
 	})
 }
