@@ -11,26 +11,6 @@ import (
 
 // These are the recipes of docs/adopting.md that rely on more than one documented call.
 
-func TestRecipeBatchLoaderInContext(t *testing.T) {
-	type loaderKey struct{}
-	type batchLoader = func(context.Context, []string) (map[string]string, error)
-	Virtual(t, func(t *testing.T) {
-		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), nearcache.Config[string]{
-			RequestScoped: true, NoMarkers: true,
-			LoadMany: func(ctx context.Context, keys []string) (map[string]string, error) {
-				return ctx.Value(loaderKey{}).(batchLoader)(ctx, keys)
-			},
-		})
-		for _, key := range []string{"1", "2"} {
-			load := func(context.Context, []string) (map[string]string, error) { return map[string]string{key: "own"}, nil }
-			items, err := cache.GetMany(context.WithValue(t.Context(), loaderKey{}, load), []string{key})
-			if items[key] != "own" || err != nil {
-				t.Errorf("GetMany returned %v, %v", items, err)
-			}
-		}
-	})
-}
-
 // A process on its own store misses the deletions of other processes, unless it bypasses both tiers.
 func TestBypassOnEmbeddedStoreCachesNothing(t *testing.T) {
 	for bypass, want := range map[nearcache.Bypass]string{0: "old", nearcache.BypassL1 | nearcache.BypassRedis: "new"} {

@@ -31,7 +31,6 @@ var (
 	redisOptions *redis.Options
 	rdb          *redis.Client
 	option       rueidis.ClientOption
-	raw          *nearcache.Cache[[]byte]
 	key          string
 	dest         any
 	query        func(dest any) error

@@ -1,5 +1,6 @@
 // TestAdopting runs these tests beside adopting.go and the Go blocks of docs/adopting.md. They follow the section
-// "Replacing your own Pub/Sub invalidation" in virtual time. The last test runs the fallback of docs/drop-in.md.
+// "Replacing your own Pub/Sub invalidation" in virtual time. The last tests run the fallback of docs/drop-in.md,
+// and the config with a fresh and a stale time.
 package main
 
 import (
@@ -369,5 +370,32 @@ func TestFallbackToTheReplicaMeetsItsDeadline(t *testing.T) {
 			read()
 			time.Sleep(50 * time.Millisecond)
 		}
+	})
+}
+
+func TestFreshAndStaleTime(t *testing.T) {
+	harness.Virtual(t, func(t *testing.T) {
+		config := freshAndStale
+		config.Prefix = harness.Prefix
+		users := harness.NewCache(t, harness.Open(t, harness.OptionsFor(harness.StartMemory(t))), config)
+		down := errors.New("the database is down")
+		want := func(age time.Duration, row string, failure error, want string, wantErr error) {
+			t.Helper()
+			time.Sleep(age)
+			user, err := users.GetFunc(t.Context(), userID, func(context.Context, string) (User, error) {
+				return User{Name: row}, failure
+			})
+			if user.Name != want || !errors.Is(err, wantErr) {
+				t.Errorf("%v later, the read returned %q, %v; want %q, %v", age, user.Name, err, want, wantErr)
+			}
+		}
+		want(0, "first", nil, "first", nil)
+		want(9*time.Second, "unused", nil, "first", nil)
+		want(2*time.Second, "second", nil, "first", nil) // starts a refresh
+		want(time.Second, "unused", nil, "second", nil)
+		want(time.Minute, "", down, "second", nil)
+		want(time.Minute, "", down, "second", nil)
+		harness.Check(t, users.Invalidate(t.Context(), userID))
+		want(0, "", down, "", down)
 	})
 }

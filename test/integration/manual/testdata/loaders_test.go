@@ -45,7 +45,9 @@ func TestSecondKeyFollowsARename(t *testing.T) {
 
 func TestUncommittedRowIsNotCached(t *testing.T) {
 	client = newTestClient(t)
-	users = must(nearcache.New(client, nearcache.Config[User]{Name: "users", Prefix: "user:", RequestScoped: true}))
+	users = must(nearcache.New(client, nearcache.Config[User]{
+		Name: "users", Prefix: "user:", LoadPerCall: true, RequestScoped: true,
+	}))
 
 	tx, err := sql.OpenDB(database{}).Begin()
 	check(err)
@@ -55,7 +57,7 @@ func TestUncommittedRowIsNotCached(t *testing.T) {
 		t.Fatalf("the transaction reads %+v", user)
 	}
 	check(tx.Rollback())
-	if user, err := users.Get(ctx, "42"); !errors.Is(err, nearcache.ErrNotFound) {
+	if user, err := users.Get(ctx, "42"); !errors.Is(err, nearcache.ErrNotCached) {
 		t.Fatalf("after the rollback, the cache returns %+v, %v", user, err)
 	}
 }
