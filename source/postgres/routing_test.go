@@ -212,7 +212,11 @@ func TestEveryKindOfCacheIsReached(t *testing.T) {
 }
 
 func newBus(w world) *broadcast.Bus {
-	bus, err := broadcast.New(broadcast.Options{Transport: broadcast.NewNetwork(broadcast.NetworkOptions{}).Transport()})
+	return joinBus(w, broadcast.NewNetwork(broadcast.NetworkOptions{}))
+}
+
+func joinBus(w world, network *broadcast.Network) *broadcast.Bus {
+	bus, err := broadcast.New(broadcast.Options{Transport: network.Transport()})
 	check(w, err)
 	w.Cleanup(func() { check(w, bus.Close(context.WithoutCancel(w.Context()))) })
 	return bus
