@@ -48,6 +48,8 @@ var regressions = map[string]pace{
 var slowToSettle = map[string]pace{
 	"nested_refresh/db_hangs":       {period: 18 * time.Second},
 	"tags/db_hangs":                 {period: 18 * time.Second},
+	"PerCall_tags/db_hangs":         {period: 18 * time.Second},
+	"PerCall_tags/db_slow":          {period: 18 * time.Second},
 	"Store/redis_hangs":             {period: 18 * time.Second},
 	"NoMarkers/db_hangs":            {period: 18 * time.Second},
 	"MaxConcurrentLoads/redis_slow": {period: 24 * time.Second},
@@ -57,7 +59,7 @@ var slowToSettle = map[string]pace{
 // selectPairs returns the regressions and every nth pair, or only the regressions if n is 0. The count begins one
 // further for each workload, so that the workloads meet different conditions.
 func selectPairs(n int) (selected []pair) {
-	for count, w := range slices.Concat(readWorkloads, writeWorkloads, dropInWorkloads, busWorkloads) {
+	for count, w := range slices.Concat(readWorkloads, writeWorkloads, dropInWorkloads, busWorkloads, perCallWorkloads) {
 		for _, c := range conditions {
 			if w.uses&c.affects == 0 {
 				continue

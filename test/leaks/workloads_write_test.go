@@ -90,10 +90,10 @@ func updatesThrough(w *world) call {
 	}
 }
 
+func groupOf(key string) []string { return []string{"group" + key[len(key)-1:]} }
+
 func taggedBatches(w *world) call {
-	c, err := nearcache.NewTagged(w.newNode(onRedis), w.configure("items", config{}), func(key string) []string {
-		return []string{"group" + key[len(key)-1:]}
-	})
+	c, err := nearcache.NewTagged(w.newNode(onRedis), w.configure("items", config{}), groupOf)
 	Check(w.t, err)
 	return func(ctx context.Context, i int) error {
 		err := errorOf(c.GetMany(ctx, hotKeys(i)))

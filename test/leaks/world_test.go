@@ -190,7 +190,7 @@ func (w *world) newBystander() *nearcache.Client {
 func (w *world) configure(name string, c config) config {
 	c.Name, c.Prefix, c.Codec = name, prefix+name+":", nearcache.String()
 	c.TTL = cmp.Or(c.TTL, 2*time.Second)
-	if c.Load == nil {
+	if c.Load == nil && !c.LoadPerCall {
 		c.Load, c.LoadMany = w.load, w.loadMany
 	}
 	return c
