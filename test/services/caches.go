@@ -17,7 +17,10 @@ import (
 type features struct {
 	RefreshAhead, StaleWhileRevalidate, RefreshInvalidated bool
 	Shadow, FailSafe, NegativeTTL, MaxConcurrentLoads      bool
-	LoadMany, GetFunc, Tags, RequestScoped                 bool
+	LoadMany, Tags, RequestScoped                          bool
+
+	GetFunc     bool // readers pass the loader to GetFunc and GetManyFunc
+	LoadPerCall bool // in all caches without Update; their readers pass the loader, also without GetFunc
 
 	DetachedRefresh bool // in all caches whose keys name the tenant; off with RequestScoped and Baggage
 	KeyTracking     bool // all nodes but the first have RequireKeyTracking
@@ -42,12 +45,13 @@ func choose(seed int) (framework, features) {
 	coin := func() bool { return random.IntN(2) == 0 }
 	refresh := seed / len(frameworks) % 3
 	transaction := seed%7 == 2 || seed%7 == 5
+	mayTag := seed != 1 // so that a default seed refreshes an untagged cache with LoadPerCall in the background
 	return frameworks[seed%len(frameworks)], features{
 		RefreshAhead: refresh == 0, StaleWhileRevalidate: refresh == 1, RefreshInvalidated: coin(),
 		Shadow: coin(), FailSafe: coin(), NegativeTTL: coin(), MaxConcurrentLoads: coin(),
-		LoadMany: coin(), GetFunc: coin(), Tags: coin(), RequestScoped: seed%5 == 4, KeyTracking: coin(),
-		DetachedRefresh: seed%5 == 2,
-		Baggage:         seed%5 == 3, Transaction: transaction, Dataloader: coin() && !transaction,
+		LoadMany: coin(), GetFunc: coin(), Tags: coin() && mayTag, RequestScoped: seed%5 == 4, KeyTracking: coin(),
+		DetachedRefresh: seed%5 == 2, LoadPerCall: seed%9 == 1 || seed%9 == 2 || seed%9 == 4,
+		Baggage: seed%5 == 3, Transaction: transaction, Dataloader: coin() && !transaction,
 	}
 }
 
@@ -55,6 +59,9 @@ func choose(seed int) (framework, features) {
 type store[V any] interface {
 	nearcache.Items[V]
 	GetFunc(context.Context, string, func(context.Context, string) (V, error), ...nearcache.ReadOption) (V, error)
+	GetManyFunc(
+		context.Context, []string, func(context.Context, []string) (map[string]V, error), ...nearcache.ReadOption,
+	) (map[string]V, error)
 	Update(context.Context, string, func(V, bool) (V, error), ...nearcache.WriteOption) (V, error)
 }
 
@@ -100,11 +107,14 @@ func newStore[V any](t *testing.T, n node, config nearcache.Config[V]) store[V] 
 		config.FailSafe.MaxAge = time.Minute
 	}
 
-	load := config.Load
-	byGetFunc := n.GetFunc && load != nil
+	own := withLoaders[V]{t: t, load: config.Load, loadMany: config.LoadMany, requestScoped: n.RequestScoped}
+	config.LoadPerCall = n.LoadPerCall && config.Name != "users" // Update needs Load
 	needsLoad := n.Shadow || config.Store != nil
-	if byGetFunc && !needsLoad {
-		config.Load = nil
+	switch {
+	case config.LoadPerCall:
+		config.Load, config.LoadMany = nil, nil
+	case n.GetFunc && !needsLoad:
+		config.Load = nil // LoadMany stays, because changeOrderLate needs the repeat of an invalidation
 	}
 	var cache store[V]
 	var err error
@@ -114,8 +124,9 @@ func newStore[V any](t *testing.T, n node, config nearcache.Config[V]) store[V] 
 		cache, err = nearcache.New(n.client, config)
 	}
 	harness.Check(t, err)
-	if byGetFunc {
-		return withGetFunc[V]{cache, load}
+	if n.GetFunc || config.LoadPerCall {
+		own.store = cache
+		return own
 	}
 	return cache
 }
@@ -125,16 +136,6 @@ func tenantTag(key string) []string {
 		return []string{tenant}
 	}
 	return nil
-}
-
-// withGetFunc reads a cache with GetFunc.
-type withGetFunc[V any] struct {
-	store[V]
-	load func(context.Context, string) (V, error)
-}
-
-func (s withGetFunc[V]) Get(ctx context.Context, key string, options ...nearcache.ReadOption) (V, error) {
-	return s.GetFunc(ctx, key, s.load, options...)
 }
 
 // direct is a store without a cache. It only calls the callbacks of its configuration.
@@ -152,6 +153,13 @@ func (direct[V]) GetFunc(
 
 func (d direct[V]) GetMany(ctx context.Context, keys []string, _ ...nearcache.ReadOption) (map[string]V, error) {
 	return d.config.LoadMany(ctx, keys)
+}
+
+func (direct[V]) GetManyFunc(
+	ctx context.Context, keys []string, load func(context.Context, []string) (map[string]V, error),
+	_ ...nearcache.ReadOption,
+) (map[string]V, error) {
+	return load(ctx, keys)
 }
 
 func (d direct[V]) Set(ctx context.Context, key string, value V, _ ...nearcache.WriteOption) error {

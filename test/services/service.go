@@ -84,7 +84,7 @@ func newService(t *testing.T, db *database, n node) *service {
 	}
 
 	customers := nearcache.Config[string]{Name: "customers"}
-	if n.LoadMany && n.client != nil { // the uncached Get needs Load
+	if n.LoadMany && n.client != nil && !n.LoadPerCall { // the uncached Get and GetFunc need a loader of one key
 		customers.LoadMany = func(ctx context.Context, keys []string) (map[string]string, error) {
 			return s.records.many(ctx, "customer", keys)
 		}
@@ -170,7 +170,7 @@ func (s *service) renameCustomer(ctx context.Context, r request) (answers, error
 	if err := s.db.saveRecord(ctx, "customer", r.key(), r.text()); err != nil {
 		return nil, err
 	}
-	if tagged, ok := s.orders.(*nearcache.Tagged[string]); ok {
+	if tagged, ok := unwrap(s.orders).(*nearcache.Tagged[string]); ok {
 		return nil, errors.Join(s.customers.Delete(ctx, r.key()), tagged.InvalidateTag(ctx, r.tenant))
 	}
 	return nil, errors.Join(s.customers.Delete(ctx, r.key()), s.orders.Delete(ctx, r.key()))

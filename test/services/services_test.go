@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	defaultSeeds = 8
+	defaultSeeds = 12
 	nodes        = 3
 )
 
@@ -139,12 +139,44 @@ func TestDefaultSeedsHaveEachFeatureOnAndOff(t *testing.T) {
 	}
 }
 
+func TestDefaultSeedsPassLoadersInEachWay(t *testing.T) {
+	for name, matches := range map[string]func(features) bool{
+		"GetFunc beside Load":    func(f features) bool { return f.GetFunc && !f.LoadPerCall && f.Shadow },
+		"GetFunc without Load":   func(f features) bool { return f.GetFunc && !f.LoadPerCall && !f.Shadow },
+		"RequestScoped and Load": func(f features) bool { return f.RequestScoped && !f.GetFunc && !f.LoadPerCall },
+
+		"LoadPerCall and Tags":        func(f features) bool { return f.LoadPerCall && f.Tags },
+		"LoadPerCall and KeyTracking": func(f features) bool { return f.LoadPerCall && f.KeyTracking },
+		"LoadPerCall and Transaction": func(f features) bool { return f.LoadPerCall && f.Transaction },
+
+		"LoadPerCall and detached refreshes": func(f features) bool {
+			return f.LoadPerCall && f.refreshes() && f.DetachedRefresh
+		},
+		"LoadPerCall and refreshes inside calls": func(f features) bool {
+			return f.LoadPerCall && f.refreshes() && f.RequestScoped
+		},
+		"LoadPerCall and background refreshes without Tags": func(f features) bool {
+			return f.LoadPerCall && f.refreshes() && !f.RequestScoped && !f.Tags
+		},
+	} {
+		found := false
+		for seed := range defaultSeeds {
+			_, f := choose(seed)
+			found = found || matches(f)
+		}
+		if !found {
+			t.Errorf("no default seed has %s", name)
+		}
+	}
+}
+
 // Only such a seed lets the refreshes of several tenants meet in one call of the orders' LoadMany.
 // With tags, a mixed batch shows only in some runs.
 func TestADefaultSeedRefreshesWithBaggageInTheBackground(t *testing.T) {
 	for seed := range defaultSeeds {
 		framework, f := choose(seed)
-		if f.Baggage && framework.standard && f.refreshes() && !f.RequestScoped && !f.Tags {
+		usesLoadMany := !f.GetFunc && !f.LoadPerCall
+		if f.Baggage && framework.standard && f.refreshes() && !f.RequestScoped && !f.Tags && usesLoadMany {
 			return
 		}
 	}
