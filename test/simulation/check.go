@@ -90,6 +90,14 @@ var guarantees = []guarantee{
 	{name: "NoLoad only looks", readers: cacheReader | derivedReader, ofCall: checkOnlyLooks},
 	{name: "NoLoad finds what Redis holds", ofRead: checkLookFinds},
 
+	// check_own_loaders.go
+	{name: "a loader gets only its call's keys", ofWhole: checkOwnKeys},
+	{name: "a read starts only its own loader", ofWhole: checkOwnLoader},
+	{name: "only a read without a loader misses", ofRead: checkNotCached},
+	{name: "a read without a loader waits for a load", ofRead: checkJoinsLoad},
+	{name: "Warm skips what is not cached", ofCall: checkWarmSkips},
+	{name: "LoadPerCall refuses Update", ofCall: checkUpdateRefused},
+
 	// bystanders.go
 	{name: "only named keys are deleted", ofWhole: checkBystanders},
 

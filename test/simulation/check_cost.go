@@ -380,7 +380,7 @@ func (h *history) refreshesOf(c *call) []*load {
 // checkBatching counts the loader calls of one GetMany: its refreshes, and all loads if it has the fleet to itself.
 func checkBatching(h *history, c *call) string {
 	const maxCalls = 4
-	if c.do != getMany || !h.loadMany || h.config.Shadow.SampleRate > 0 {
+	if c.do != getMany || !h.loadsBatches(c.step) || h.config.Shadow.SampleRate > 0 {
 		return ""
 	}
 	var loads []*load
@@ -389,6 +389,9 @@ func checkBatching(h *history, c *call) string {
 	} else if h.config.FailSafe.MaxAge == 0 {
 		loads = h.refreshesOf(c)
 	}
+	loads = slices.DeleteFunc(loads, func(l *load) bool { // a nested loader reads the input of each key alone
+		return l.caller != nil && l.caller.ofLoader()
+	})
 	if len(loads) > maxCalls {
 		return fmt.Sprintf("it caused %d calls of the loader", len(loads))
 	}
@@ -417,7 +420,7 @@ func checkRefresh(h *history, r *read) string {
 		h.config.MaxConcurrentLoads > 0 || r.inner {
 		return ""
 	}
-	if h.onTransaction(r.call) { // it leaves the refresh to other readers
+	if h.onTransaction(r.call) || h.lacksLoader(r.step) { // it leaves the refresh to other readers
 		return ""
 	}
 	if h.config.RequestScoped && (r.keys > 0 || h.mayJoinBatchFetch(r)) { // a batch makes only one refresh inside its call

@@ -63,7 +63,7 @@ func checkDerivedError(h *history, r *read) string {
 	switch {
 	case r.stale && r.strict():
 		return "it has a bound of its own"
-	case r.err == nil && !r.stale, computed, r.gaveUp(), r.notCached():
+	case r.err == nil && !r.stale, computed, r.gaveUp(), h.notCached(r):
 	case r.stale && outage && h.options.OnDisconnect == nearcache.ServeStale:
 	case errors.Is(r.err, nearcache.ErrClosed) && h.affected(r.node, from, to, reopenCache):
 	default:

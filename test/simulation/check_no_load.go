@@ -8,9 +8,10 @@ import (
 	"github.com/go-nearcache/nearcache"
 )
 
-// notCached reports whether a read with NoLoad has missed.
-func (r *read) notCached() bool {
-	return r.noLoad && errors.Is(r.err, nearcache.ErrNotCached) && !errors.Is(r.err, nearcache.ErrNotFound)
+// notCached reports whether a read with NoLoad, or one that lacks a loader, has missed.
+func (h *history) notCached(r *read) bool {
+	onlyLooks := r.noLoad || r.reader() == cacheReader && h.lacksLoader(r.step)
+	return onlyLooks && errors.Is(r.err, nearcache.ErrNotCached) && !errors.Is(r.err, nearcache.ErrNotFound)
 }
 
 // checkOnlyLooks expects that a read with NoLoad starts no load, refresh or computation, and waits for none.
@@ -30,7 +31,7 @@ func checkOnlyLooks(h *history, c *call) string {
 
 // checkLookFinds expects no ErrNotCached for an item that a load has stored a moment ago.
 func checkLookFinds(h *history, r *read) string {
-	if !r.notCached() || !h.redis || h.degraded() || r.bypassed&nearcache.BypassRedis != 0 || h.touched(r.item) {
+	if !h.notCached(r) || !h.redis || h.degraded() || r.bypassed&nearcache.BypassRedis != 0 || h.touched(r.item) {
 		return ""
 	}
 	loads := h.items[r.item].loads

@@ -46,8 +46,10 @@ func (h *history) endsWithCaller(l *load) bool {
 // checkScoped expects that no loader under RequestScoped runs after its call, even if that loader was abandoned.
 func checkScoped(h *history) string {
 	for _, l := range h.loads {
-		if h.config.RequestScoped && l.caller != nil && l.caller.ended.before(l.ended) {
-			return fmt.Sprintf("the load %v has outlasted %v", l.span, l.caller)
+		for _, c := range []*call{l.caller, l.owner} {
+			if h.config.RequestScoped && c != nil && c.ended.before(l.ended) {
+				return fmt.Sprintf("the load %v has outlasted %v", l.span, c)
+			}
 		}
 	}
 	return ""

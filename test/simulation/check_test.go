@@ -119,6 +119,28 @@ var mutants = map[string]mutant{
 		func(_ *history, reads []*read) { reads[1].fail(nearcache.ErrNotCached) },
 	},
 
+	"a loader gets only its call's keys": {
+		scenario{[]string{"LoadPerCall"}, []step{{do: getMany, keys: 2}}},
+		func(h *history, reads []*read) { h.loads[0].owner = &call{reads: reads[:1]} },
+	},
+	"a read starts only its own loader": {repeated(0, "own loaders"), func(h *history, _ []*read) { h.loads[0].owner = nil }},
+	"only a read without a loader misses": {
+		scenario{[]string{"LoadPerCall"}, []step{{do: failSource, lasts: 50 * ms}, {do: get}}},
+		func(_ *history, reads []*read) { reads[0].fail(nearcache.ErrNotCached) },
+	},
+	"a read without a loader waits for a load": {
+		scenario{[]string{"LoadPerCall"}, []step{{do: get}, {after: 20 * ms, do: get, node: 1, noLoader: true}}},
+		func(_ *history, reads []*read) { reads[1].fail(nearcache.ErrNotCached) },
+	},
+	"Warm skips what is not cached": {
+		scenario{[]string{"LoadPerCall"}, []step{{do: warm, keys: hotKeys}}},
+		func(h *history, _ []*read) { h.calls[0].err = nearcache.ErrNotCached },
+	},
+	"LoadPerCall refuses Update": {
+		scenario{[]string{"LoadPerCall"}, []step{{do: update}}},
+		func(h *history, _ []*read) { h.calls[0].err = nil },
+	},
+
 	// The Clear of one cache excuses nothing under the prefix of the other.
 	"only named keys are deleted": {
 		scenario{steps: []step{{do: getItem}, {do: clearCache, cache: 1}}},

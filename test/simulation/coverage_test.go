@@ -57,7 +57,7 @@ func (c coverage) gain(s selection) (pairs int) {
 
 // extend tries seeds that add pairs, those that add many first. try reports whether the nodes started.
 func (c coverage) extend(try func(seed int) bool) {
-	const candidates = 4000
+	const candidates = 8000
 	left := make([]selection, candidates)
 	for i := range left {
 		left[i] = optionsOf(i + 1)

@@ -17,18 +17,19 @@ const maxLevel = 3
 type derivation struct {
 	Do                            action // how Compute reads
 	Level, Side, Cache, Key, Keys int
+	NoLoader                      bool
 }
 
 func (s step) derivation() derivation {
 	if s.do == get {
 		s.do = getItem
 	}
-	return derivation{s.do, s.level, s.side, s.cache, s.key, s.keys}
+	return derivation{s.do, s.level, s.side, s.cache, s.key, s.keys, s.noLoader}
 }
 
 // step returns a read of the derived value. At level 0 that is the read of its items.
 func (d derivation) step() step {
-	return step{do: d.Do, level: d.Level, side: d.Side, cache: d.Cache, key: d.Key, keys: d.Keys}
+	return step{do: d.Do, level: d.Level, side: d.Side, cache: d.Cache, key: d.Key, keys: d.Keys, noLoader: d.NoLoader}
 }
 
 // below returns what the value is a copy of.

@@ -90,14 +90,14 @@ func (h *history) afterLosses(r *read, w *write) *write {
 	return w
 }
 
-// repeats reports whether a node must repeat the invalidation of a lost write. Its cache must have Load or LoadMany,
-// and stay open. Plain writes, deletions by prefix and other programs' writes are not repeated.
+// repeats reports whether a node must repeat the invalidation of a lost write. Its cache must have Load, LoadMany or
+// LoadPerCall, and stay open. Plain writes, deletions by prefix and other programs' writes are not repeated.
 func (h *history) repeats(w *write, l *loss) bool {
 	invalidates := slices.Contains(repeatable, w.do)
 	closed := slices.ContainsFunc(h.events, func(e *event) bool {
 		return e.do == reopenCache && e.node == w.node && e.overlaps(w.began.at, l.repeated.at)
 	})
-	return (h.load || h.loadMany) && (invalidates || h.storesThrough(w.do)) && !closed
+	return h.reloads() && (invalidates || h.storesThrough(w.do)) && !closed
 }
 
 // lostWithin reports whether Redis has returned to an older state within a period.

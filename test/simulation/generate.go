@@ -222,6 +222,7 @@ func (s style) read(t *rapid.T, pause time.Duration, node int) step {
 	st := s.call(t, draw(t, s.reads...), pause)
 	st.node, st.bound, st.bypass = draw(t, node, node, everyNode), draw(t, s.bounds...), draw(t, s.bypasses...)
 	st.level, st.noLoad = draw(t, s.levels...), s.looks && oneIn(t, 3)
+	st.noLoader = s.omitsLoader(t)
 	st.cancel = oneIn(t, 5) && st.deadline != 0
 	if st.repeat = draw(t, 0, 0, 2, 2, 2, 6); st.repeat > 0 {
 		st.every = draw(t, 60*ms, 10*ms, 0, 410*ms)
@@ -234,6 +235,8 @@ func (s style) read(t *rapid.T, pause time.Duration, node int) step {
 	}
 	return st
 }
+
+func (s style) omitsLoader(t *rapid.T) bool { return s.mixesLoaders && oneIn(t, 3) }
 
 func (s style) write(t *rapid.T, pause time.Duration, node int) step {
 	st := s.call(t, draw(t, s.writes...), pause)

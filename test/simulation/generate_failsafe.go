@@ -18,6 +18,7 @@ func (r race) sourceOutage() []step {
 			step{after: 300 * ms, do: lose, node: r.node, lasts: draw(r.t, 3000*ms, 300*ms)},
 			r.aim(step{after: 20 * ms, do: remove}, r.node+1))
 	}
+	read.noLoader = r.omitsLoader(r.t)
 	return append(steps, step{after: r.lastGoodAge(), do: failSource, lasts: 300 * ms}, read)
 }
 

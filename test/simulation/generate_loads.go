@@ -57,6 +57,7 @@ func (r race) crowd() []step {
 		first.deadline, first.cancel, first.dataloader = 100*ms, oneIn(r.t, 2), !oneIn(r.t, 3)
 	}
 	others := step{after: 20 * ms, do: getItem, cache: r.target.cache, deadline: 1200 * ms}
+	others.noLoader = r.omitsLoader(r.t)
 	return []step{source, r.aim(first, r.node), r.aim(others, everyNode)}
 }
 
@@ -74,6 +75,20 @@ func (r race) backlog() []step {
 	}
 }
 
+// dueBatches generates a batch and a larger one that find their items due at about the same time.
+func (r race) dueBatches() []step {
+	batch := func(after time.Duration, keys int) step {
+		return r.aim(step{after: after, do: getMany, cache: r.target.cache, keys: keys, noLoader: r.omitsLoader(r.t)}, r.node)
+	}
+	fill := r.aim(step{do: getMany, cache: r.target.cache, keys: 12, repeat: 2, every: 100 * ms}, r.node)
+	_, due := r.ttl()
+	if due += 200 * ms; r.config.RefreshAhead > 0 {
+		due = due * 3 / 4
+	}
+	steps := []step{fill, batch(due, draw(r.t, 1, hotKeys)), batch(draw(r.t, 0, 0, ms, 20*ms), 12)}
+	return append(steps, r.calls()...)
+}
+
 // coldRead reads the nth key beyond the small batches. Its load also shows the node whether the loader takes
 // a transaction.
 func (r race) coldRead(node, n int) step {
@@ -86,7 +101,7 @@ func (r race) waiter(node int) step {
 	st := step{after: draw(r.t, 10*ms, 0, 60*ms, 450*ms), do: getItem, cache: r.target.cache}
 	st.deadline = draw(r.t, deadlines...)
 	st.cancel = oneIn(r.t, 5) && st.deadline != 0
-	st.dataloader = oneIn(r.t, 3)
+	st.dataloader, st.noLoader = oneIn(r.t, 3), r.omitsLoader(r.t)
 	st.inTransaction = oneIn(r.t, 6) || r.usesTransaction && oneIn(r.t, 2)
 	if oneIn(r.t, 3) {
 		st.do, st.keys = getMany, draw(r.t, hotKeys, hotKeys, 12)

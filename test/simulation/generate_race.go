@@ -34,6 +34,9 @@ func (s style) race(t *rapid.T) []step {
 	if r.of(r.target.cache).sourced() && oneIn(t, 4) {
 		return r.slowLoad()
 	}
+	if view := r.of(r.target.cache); (view.getFunc || view.mixesLoaders) && view.refreshesSoon() && oneIn(t, 5) {
+		return r.dueBatches()
+	}
 	if r.of(r.target.cache).coversLateCommit(invalidate) && oneIn(t, 8) {
 		return r.lateCommit()
 	}
@@ -68,6 +71,12 @@ func (s style) race(t *rapid.T) []step {
 		last.bound, last.bypass, last.noLoad, last.deadline, last.cancel = "", 0, false, 0, false
 	}
 	return slices.Concat(state, during, r.withSourceFault(append(r.calls(), probes...)))
+}
+
+// refreshesSoon reports whether items become due for a refresh within a run.
+func (s *settings) refreshesSoon() bool {
+	_, ttl := s.ttl()
+	return ttl <= tokenTTL && (s.config.RefreshAhead > 0 || s.config.StaleWhileRevalidate > 0)
 }
 
 func (r race) with(t *rapid.T) race {

@@ -165,6 +165,7 @@ type load struct {
 	span
 	node, cache int
 	caller      *call // whose context values it carries, or nil
+	owner       *call // which has passed the loader, or nil for that of the cache
 	outcome     outcome
 	staleInput  bool            // its own read returned a stale value
 	rows        map[item]row    // what it read of each item that it was asked for

@@ -20,7 +20,7 @@ var repeatable = []action{invalidate, remove, invalidateKey, forget, invalidateT
 // coversLateCommit reports whether the repeat must remove the old row. A Set with Store would end the repeat, and this
 // source has no row lock that orders the two commits. A nested cache needs a live context for the order of its deletions.
 func (s *settings) coversLateCommit(do action) bool {
-	return (s.load || s.loadMany) && !s.writeThrough && !s.nested && slices.Contains(repeatable, do)
+	return s.reloads() && !s.writeThrough && !s.nested && slices.Contains(repeatable, do)
 }
 
 // changeLate is change for a cancelled request, whose commit follows its deletion. The call lasts until the repeat.
@@ -53,7 +53,7 @@ func (w *world) endAfterRepeat(c *call, err error) {
 
 // noteRepeat records that the node may repeat the deletions of a call that has just been cancelled, or timed out.
 func (w *world) noteRepeat(c *call) {
-	if w.load || w.loadMany {
+	if w.reloads() {
 		w.record(func(now moment) { c.repeatDue = now.at + repeatDelay })
 	}
 }

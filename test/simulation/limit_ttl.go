@@ -17,7 +17,7 @@ func (s *settings) lengthenTTLs(config *nearcache.Config[value]) {
 		}
 		return nearcache.EntryOptions{TTL: time.Hour}
 	}
-	if config.NegativeTTL > 0 && (s.load || s.loadMany) {
+	if config.NegativeTTL > 0 && s.reloads() {
 		config.NegativeTTL = time.Hour
 	}
 }

@@ -44,7 +44,9 @@ type cache struct {
 type methods interface {
 	nearcache.Items[value]
 	GetItem(context.Context, string, ...nearcache.ReadOption) (nearcache.Item[value], error)
-	GetFunc(context.Context, string, func(context.Context, string) (value, error), ...nearcache.ReadOption) (value, error)
+	GetFunc(context.Context, string, loadFunc, ...nearcache.ReadOption) (value, error)
+	GetItemFunc(context.Context, string, loadFunc, ...nearcache.ReadOption) (nearcache.Item[value], error)
+	GetManyFunc(context.Context, []string, loadManyFunc, ...nearcache.ReadOption) (map[string]value, error)
 	Warm(context.Context, iter.Seq[string], nearcache.BulkOptions) error
 	SetMany(context.Context, map[string]value, ...nearcache.WriteOption) error
 	Update(context.Context, string, func(value, bool) (value, error), ...nearcache.WriteOption) (value, error)
@@ -142,12 +144,10 @@ func (w *world) openCache(n *node, index int) (err error) {
 		w.lengthenTTLs(&config)
 	}
 	if w.load {
-		config.Load = w.loader(n.id, index)
+		config.Load = w.loader(n.id, index, nil)
 	}
 	if w.loadMany {
-		config.LoadMany = func(ctx context.Context, keys []string) (map[string]value, error) {
-			return w.loadRows(ctx, n.id, index, keys)
-		}
+		config.LoadMany = w.batchLoader(n.id, index, nil)
 	}
 	if w.writeThrough {
 		config.Store = func(ctx context.Context, key string, _ value) error { return w.storeRow(ctx, key) }
@@ -207,11 +207,31 @@ func (k keyed) Get(ctx context.Context, key string, options ...nearcache.ReadOpt
 
 func (k keyed) GetMany(ctx context.Context, keys []string, options ...nearcache.ReadOption) (map[string]value, error) {
 	found, err := k.byNumber.GetMany(ctx, lists.Map(keys, number), options...)
-	values := make(map[string]value, len(found))
-	for key, v := range found {
-		values[strconv.Itoa(key)] = v
+	return convertKeys(found, strconv.Itoa), err
+}
+
+func (k keyed) GetFunc(ctx context.Context, key string, load loadFunc, options ...nearcache.ReadOption) (value, error) {
+	loadNumber := func(ctx context.Context, key int) (value, error) { return load(ctx, strconv.Itoa(key)) }
+	return k.byNumber.GetFunc(ctx, number(key), loadNumber, options...)
+}
+
+func (k keyed) GetManyFunc(
+	ctx context.Context, keys []string, load loadManyFunc, options ...nearcache.ReadOption,
+) (map[string]value, error) {
+	loadNumbers := func(ctx context.Context, keys []int) (map[int]value, error) {
+		loaded, err := load(ctx, lists.Map(keys, strconv.Itoa))
+		return convertKeys(loaded, number), err
 	}
-	return values, err
+	found, err := k.byNumber.GetManyFunc(ctx, lists.Map(keys, number), loadNumbers, options...)
+	return convertKeys(found, strconv.Itoa), err
+}
+
+func convertKeys[From, To comparable](values map[From]value, convert func(From) To) map[To]value {
+	converted := make(map[To]value, len(values))
+	for key, v := range values {
+		converted[convert(key)] = v
+	}
+	return converted
 }
 
 func (k keyed) Set(ctx context.Context, key string, v value, options ...nearcache.WriteOption) error {

@@ -30,6 +30,7 @@ type settings struct {
 
 	tagged, keyed           bool
 	load, loadMany, getFunc bool
+	mixesLoaders            bool // reads pass a loader, except those with step.noLoader
 	nested                  bool // the loader of the second cache reads the first cache
 	recursive               bool // the loader of a hot key also reads another key of its own cache
 	writeThrough            bool
@@ -50,12 +51,16 @@ func (s *settings) of(cache int) *settings {
 	}
 	plain := *s
 	plain.tagged, plain.load, plain.loadMany, plain.getFunc, plain.nested, plain.recursive = false, false, false, false, false, false
+	plain.mixesLoaders, plain.config.LoadPerCall = false, false
 	plain.config.FailSafe, plain.config.Shadow, plain.config.SourceLag = nearcache.FailSafe{}, nearcache.Shadow{}, 0
 	return &plain
 }
 
 // sourced reports whether a source is behind Redis. Otherwise Redis is the source.
-func (s *settings) sourced() bool { return s.load || s.loadMany || s.getFunc }
+func (s *settings) sourced() bool { return s.reloads() || s.getFunc }
+
+// reloads reports whether a cache knows that every item can be loaded again.
+func (s *settings) reloads() bool { return s.load || s.loadMany || s.config.LoadPerCall }
 
 // tracks reports whether Redis pushes invalidations.
 func (s *settings) tracks() bool { return s.redis && !slices.Contains(s.disabled, "CLIENT TRACKING") }
@@ -104,6 +109,15 @@ func withRequiredBus(s *settings) {
 
 func withKeyTracking(s *settings) { s.options.Tracking = nearcache.RequireKeyTracking }
 
+func withLoadPerCall(s *settings) { s.config.LoadPerCall, s.mixesLoaders = true, true }
+
+// withRefreshInvalidated leaves out a combination of three options that New refuses. conflicts has only pairs.
+func withRefreshInvalidated(s *settings) {
+	if s.redis || !s.config.LoadPerCall {
+		s.config.RefreshInvalidated = 100
+	}
+}
+
 func withMirror(s *settings) {
 	s.mirrors, s.options.Prefixes = true, append(s.options.Prefixes, prefixOf(mirrored))
 }
@@ -139,7 +153,11 @@ var dimensions = []dimension{
 		{"no loader", 2, func(*settings) {}},
 		{"recursive loader", 1, func(s *settings) { s.load, s.recursive = true, true }},
 		{"GetFunc", 1, func(s *settings) { s.getFunc = true }},
+		{"LoadPerCall", 3, withLoadPerCall},
+		{"LoadPerCall and nested loader", 1, func(s *settings) { withLoadPerCall(s); s.nested = true }},
+		{"LoadPerCall and recursive loader", 1, func(s *settings) { withLoadPerCall(s); s.recursive = true }},
 	},
+	toggle("own loaders", 4, func(s *settings) { s.mixesLoaders = s.reloads() }),
 	{
 		{"2 nodes", 3, func(s *settings) { s.nodes = 2 }},
 		{"3 nodes", 1, func(s *settings) { s.nodes = 3 }},
@@ -200,7 +218,7 @@ var dimensions = []dimension{
 	toggle("NotFound", 4, func(s *settings) { s.config.NotFound = errNoRow }),
 	toggle("RefreshAhead", 2, func(s *settings) { s.config.RefreshAhead = 0.5 }),
 	toggle("StaleWhileRevalidate", 3, func(s *settings) { s.config.StaleWhileRevalidate = 2 * time.Second }),
-	toggle("RefreshInvalidated", 6, func(s *settings) { s.config.RefreshInvalidated = 100 }),
+	toggle("RefreshInvalidated", 6, withRefreshInvalidated),
 	toggle("NegativeTTL", 2, func(s *settings) { s.config.NegativeTTL = 3 * time.Second }),
 	toggle("LocalTTL", 4, func(s *settings) { s.config.LocalTTL = 300 * ms }),
 	toggle("Jitter", 5, func(s *settings) { s.config.Jitter = 0.2 }),

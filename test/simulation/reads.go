@@ -42,9 +42,7 @@ func (w *world) allowedRead(s step) step {
 		s.do, s.keys = count, hotKeys
 	case s.cache == mirrored && (s.keys > 0 || s.do == count):
 		s.keys = hotKeys
-	case s.cache != mirrored && w.getFunc: // no other read has a loader
-		s.do, s.keys = get, 0
-	case s.do == warm && s.level > 0:
+	case s.do == warm && (s.level > 0 || w.getFunc): // Warm takes no loader
 		s.do = getMany
 	case s.do == warm: // it takes no read options
 		s.bypass, s.noLoad = 0, false
@@ -52,8 +50,22 @@ func (w *world) allowedRead(s step) step {
 	if s.cache == mirrored && s.level == 0 { // NoLoad has no effect on a mirror
 		s.noLoad = false
 	}
+	s.noLoader = s.noLoader && w.of(s.cache).mixesLoaders
 	return s
 }
+
+// passesLoader reports whether a read of a cache brings its own loader.
+func (s *settings) passesLoader(read step) bool {
+	return read.cache != mirrored && read.do != warm && (s.getFunc || s.mixesLoaders && !read.noLoader)
+}
+
+// lacksLoader reports whether neither a read nor its cache has a loader, although the source may have the item.
+func (s *settings) lacksLoader(read step) bool {
+	return s.of(read.cache).config.LoadPerCall && !s.passesLoader(read)
+}
+
+// loadsBatches reports whether a batch has a loader that takes several keys.
+func (s *settings) loadsBatches(batch step) bool { return s.loadMany || s.passesLoader(batch) }
 
 func (w *world) fence(n *node, s step) {
 	c := &call{step: step{do: fence, node: n.id, deadline: s.deadline}}
@@ -119,10 +131,11 @@ func (w *world) read(ctx context.Context, c *call) []*read {
 func (w *world) ask(ctx context.Context, c *call, cache *cache) (err error) {
 	keys, options := keysOf(c.items()), c.readOptions()
 	var got nearcache.Item[value]
-	switch {
-	case w.getFunc:
-		c.do = get
-		got.Value, err = cache.GetFunc(ctx, keys[0], w.loader(c.node, c.cache), options...)
+	switch own := w.passesLoader(c.step); {
+	case c.do == get && own:
+		got.Value, err = cache.GetFunc(ctx, keys[0], w.loader(c.node, c.cache, c), options...)
+	case c.do == getItem && own:
+		got, err = cache.GetItemFunc(ctx, keys[0], w.loader(c.node, c.cache, c), options...)
 	case c.do == get:
 		got.Value, err = cache.Get(ctx, keys[0], options...)
 	case c.do == getItem:
@@ -130,7 +143,12 @@ func (w *world) ask(ctx context.Context, c *call, cache *cache) (err error) {
 	case c.do == warm:
 		return cache.Warm(ctx, slices.Values(keys), nearcache.BulkOptions{})
 	default:
-		values, err := cache.GetMany(ctx, keys, options...)
+		var values map[string]value
+		if own {
+			values, err = cache.GetManyFunc(ctx, keys, w.batchLoader(c.node, c.cache, c), options...)
+		} else {
+			values, err = cache.GetMany(ctx, keys, options...)
+		}
 		failures := keyErrors(err, map[string]error{})
 		for n, r := range c.reads {
 			r.err = nil

@@ -28,6 +28,7 @@ type step struct {
 	bound    bound
 	bypass   nearcache.Bypass
 	noLoad   bool          // the read has NoLoad
+	noLoader bool          // the read passes no loader, although others do: see settings.mixesLoaders
 	deadline time.Duration // 0: none
 	cancel   bool          // the context is cancelled at that time instead
 	ttl      time.Duration // of a write; 0: the cache's
@@ -183,6 +184,7 @@ func (s step) String() string {
 	add(s.bound != "", "bound: %s", s.bound)
 	add(s.bypass != 0, "bypass: %s", strings.NewReplacer("NoStore", "nearcache.NoStore", "Bypass", "nearcache.Bypass").Replace(s.bypass.String()))
 	add(s.noLoad, "noLoad: %v", true)
+	add(s.noLoader, "noLoader: %v", true)
 	duration("deadline", s.deadline)
 	add(s.cancel, "cancel: %v", true)
 	duration("ttl", s.ttl)

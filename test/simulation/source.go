@@ -59,9 +59,15 @@ func newValue(key, version, load int) value {
 	return v
 }
 
-func (w *world) loader(node, cache int) func(context.Context, string) (value, error) {
+type (
+	loadFunc     = func(context.Context, string) (value, error)
+	loadManyFunc = func(context.Context, []string) (map[string]value, error)
+)
+
+// loader returns the loader that a call passes. If owner is nil, it is that of the cache.
+func (w *world) loader(node, cache int, owner *call) loadFunc {
 	return func(ctx context.Context, key string) (value, error) {
-		values, err := w.loadRows(ctx, node, cache, []string{key})
+		values, err := w.loadRows(ctx, node, cache, owner, []string{key})
 		v, found := values[key]
 		if err == nil && !found {
 			err = cmp.Or(w.config.NotFound, nearcache.ErrNotFound)
@@ -70,10 +76,17 @@ func (w *world) loader(node, cache int) func(context.Context, string) (value, er
 	}
 }
 
+// batchLoader is loader for batches.
+func (w *world) batchLoader(node, cache int, owner *call) loadManyFunc {
+	return func(ctx context.Context, keys []string) (map[string]value, error) {
+		return w.loadRows(ctx, node, cache, owner, keys)
+	}
+}
+
 // loadRows is every loader. It reads first and then takes its time, so that a write can overtake it.
-func (w *world) loadRows(ctx context.Context, node, cache int, keys []string) (map[string]value, error) {
+func (w *world) loadRows(ctx context.Context, node, cache int, owner *call, keys []string) (map[string]value, error) {
 	l := &load{node: node, cache: cache, caller: callerOf(ctx), outcome: failed, rows: make(map[item]row, len(keys))}
-	l.transaction = w.transactionOf(ctx)
+	l.owner, l.transaction = owner, w.transactionOf(ctx)
 	var id int
 	var fault action
 	var sticks *step
@@ -97,20 +110,10 @@ func (w *world) loadRows(ctx context.Context, node, cache int, keys []string) (m
 	if fault == failInputs && l.caller != nil && l.caller.inner {
 		fault = failSource
 	}
-	if w.nested && cache == 1 {
-		input := w.read(ctx, l.inputCall(0, number(keys[0])))[0]
-		if input.err != nil {
-			return nil, input.err
+	for _, key := range keys {
+		if err := w.readInput(ctx, l, number(key)); err != nil {
+			return nil, err
 		}
-		l.rows[item{cache, input.item.key}] = row{input.value.Version, input.found}
-		l.staleInput = input.stale
-	}
-	if key := number(keys[0]); w.recursive && key < hotKeys {
-		input := w.read(ctx, l.inputCall(cache, hotKeys+key))[0]
-		if input.err != nil {
-			return nil, input.err
-		}
-		l.staleInput = input.stale
 	}
 	w.record(func(now moment) { l.queried = now })
 	if sticks != nil {
@@ -131,6 +134,27 @@ func (w *world) loadRows(ctx context.Context, node, cache int, keys []string) (m
 		}
 	}
 	return values, nil
+}
+
+// readInput makes the read that a nested or recursive loader needs for one key.
+func (w *world) readInput(ctx context.Context, l *load, key int) error {
+	var input *read
+	switch {
+	case w.nested && l.cache == 1:
+		if input = w.read(ctx, l.inputCall(0, key))[0]; input.err == nil {
+			l.rows[item{l.cache, key}] = row{input.value.Version, input.found}
+		}
+	case w.recursive && key < hotKeys:
+		distance := hotKeys
+		if l.owner != nil && l.owner.keys > 0 { // a batch that read one of its own keys would wait for itself
+			distance = largeBatch
+		}
+		input = w.read(ctx, l.inputCall(l.cache, distance+key))[0]
+	default:
+		return nil
+	}
+	l.staleInput = l.staleInput || input.err == nil && input.stale
+	return input.err
 }
 
 // inputCall returns the read that a loader makes.

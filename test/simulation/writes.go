@@ -14,6 +14,10 @@ import (
 
 // write changes items by one of the documented recipes.
 func (w *world) write(s step) {
+	if s.do == update && w.config.LoadPerCall {
+		w.tryUpdate(s)
+		s.do = set
+	}
 	c := &call{step: w.allowedWrite(s), responded: never}
 	if w.sessions {
 		w.writeInSession(c)
@@ -27,6 +31,20 @@ func (w *world) write(s step) {
 		}
 		w.read(w.ctx, &call{step: w.allowedRead(again)})
 	}
+}
+
+// tryUpdate calls Update on a cache that must refuse it.
+func (w *world) tryUpdate(s step) {
+	c := &call{step: step{do: update, node: s.node, cache: s.cache, key: s.key}}
+	ctx, cancel := contextFor(w.ctx, c)
+	defer cancel()
+	w.beginCall(c)
+	err := c.survive(func() error {
+		keep := func(old value, _ bool) (value, error) { return old, nil }
+		_, err := w.fleet[c.node].caches[c.cache].Load().Update(ctx, strconv.Itoa(c.key), keep)
+		return err
+	})
+	w.record(func(now moment) { c.ended, c.err = now, err })
 }
 
 // change makes the calls of a recipe, and records what they guarantee.

@@ -1,0 +1,84 @@
+package simulation
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/go-nearcache/nearcache"
+)
+
+// These checks cover the loaders that calls pass, and Config.LoadPerCall.
+
+// checkOwnKeys expects that the loader of a call gets no other keys, also in a refresh, for Shadow or in a hedged load.
+func checkOwnKeys(h *history) string {
+	for n, l := range h.loads {
+		for i := range l.rows {
+			if l.owner != nil && !slices.ContainsFunc(l.owner.reads, func(r *read) bool { return r.item == i }) {
+				return fmt.Sprintf("load %d has passed %v to the loader of %v", n+1, i, l.owner)
+			}
+		}
+	}
+	return ""
+}
+
+// checkOwnLoader expects that a load with the context values of a read calls the loader that this read has passed.
+// If the read has passed none, the load must call that of the cache.
+func checkOwnLoader(h *history) string {
+	for n, l := range h.loads {
+		var expected *call
+		if l.caller != nil && len(l.caller.reads) > 0 && h.passesLoader(l.caller.step) {
+			expected = l.caller
+		}
+		if l.caller != nil && l.owner != expected {
+			return fmt.Sprintf("load %d for %v has called another loader", n+1, l.caller)
+		}
+	}
+	return ""
+}
+
+// checkNotCached accepts ErrNotCached only from a read that may not load. No fault excuses it.
+func checkNotCached(h *history, r *read) string {
+	if errors.Is(r.err, nearcache.ErrNotCached) && !h.notCached(r) {
+		return "it has a loader, or its error also matches ErrNotFound"
+	}
+	return ""
+}
+
+// checkJoinsLoad expects no ErrNotCached for an item whose shared load was running, and has succeeded.
+func checkJoinsLoad(h *history, r *read) string {
+	loads := h.items[r.item].loads
+	if !h.notCached(r) || !r.ordinary() || h.onTransaction(r.call) || h.degraded() || h.touched(r.item) {
+		return ""
+	}
+	for _, l := range loads {
+		running := l.began.at+h.margin() < r.began.at && r.began.at+h.margin() < l.ended.at
+		visible := l.node == r.node || h.redis && !h.unmarked(l.node)
+		stored := h.isForeground(l) && l.rows[r.item].exists && h.storable(l, r.item) && !h.mayBeExtra(l, r.item)
+		if !running || !visible || !stored || l != loads[0] { // a later load may lack a lease
+			continue
+		}
+		until := max(r.ended.at, l.ended.at)
+		if h.calm(l.wanted(), until) && h.writesWithin(r.item, l.wanted()-h.leaseTTL(), until) == 0 {
+			return fmt.Sprintf("node %d loaded it %v", l.node, l.span)
+		}
+	}
+	return ""
+}
+
+func checkWarmSkips(_ *history, c *call) string {
+	if c.do == warm && errors.Is(c.err, nearcache.ErrNotCached) {
+		return fmt.Sprintf("it returned %.200q", c.err)
+	}
+	return ""
+}
+
+func checkUpdateRefused(h *history, c *call) string {
+	switch {
+	case c.do != update || !h.config.LoadPerCall, errors.Is(c.err, errors.ErrUnsupported):
+	case errors.Is(c.err, nearcache.ErrClosed) && h.affected(c.node, c.began.at, c.ended.at, reopenCache):
+	default:
+		return fmt.Sprintf("it returned %.200v", c.err)
+	}
+	return ""
+}
