@@ -53,7 +53,7 @@ func checkJoinsLoad(h *history, r *read) string {
 	}
 	for _, l := range loads {
 		running := l.began.at+h.margin() < r.began.at && r.began.at+h.margin() < l.ended.at
-		visible := l.node == r.node || h.redis && !h.unmarked(l.node)
+		visible := h.redis && !h.unmarked(l.node) || h.isRecentEnough(l, r)
 		stored := h.isForeground(l) && l.rows[r.item].exists && h.storable(l, r.item) && !h.mayBeExtra(l, r.item)
 		if !running || !visible || !stored || l != loads[0] { // a later load may lack a lease
 			continue
@@ -64,6 +64,15 @@ func checkJoinsLoad(h *history, r *read) string {
 		}
 	}
 	return ""
+}
+
+// isRecentEnough reports whether a load of a read's node is certainly within the staleness bound of that read.
+// Without a lease, nothing proves that an older load is still current.
+func (h *history) isRecentEnough(l *load, r *read) bool {
+	fenced := slices.ContainsFunc(h.calls, func(c *call) bool {
+		return c.node == r.node && (c.do == fence || c.do == request) && c.overlaps(l.wanted(), r.ended.at)
+	})
+	return l.node == r.node && !fenced && r.began.at+h.margin() < l.wanted()+h.options.MaxStaleness
 }
 
 func checkWarmSkips(_ *history, c *call) string {

@@ -14,6 +14,8 @@
 // The contract of loads in docs/loaders.md has its own episodes (generate_loads.go) and checks (check_contract.go,
 // check_requests.go). Their reads may carry a transaction or a dataloader (request.go).
 //
+// Reads may pass their own loaders, with or without Config.LoadPerCall (reads.go, check_own_loaders.go).
+//
 // Under RequireBus the faults of the link befall the node's connection to the broker (bus.go). A write counts once its call has returned nil, so one
 // that is pending binds only its own node, and the audit. No other program writes, except for a flush of Redis that Client.Flush follows.
 //

@@ -34,6 +34,9 @@ func TestLostInvalidationsAreRepeated(t *testing.T) {
 		{do: invalidateTag, options: []string{"Tagged"}},
 		{do: set, options: []string{"Store and Remove"}},
 		{do: invalidate, options: []string{"RequireBus"}},
+		{do: invalidate, options: []string{"LoadPerCall"}},
+		{do: invalidateTag, options: []string{"LoadPerCall", "Tagged"}},
+		{do: set, options: []string{"LoadPerCall", "Store and Remove"}},
 	}
 	for _, how := range []action{promoteReplica, restartRedis} {
 		for _, test := range tests {
