@@ -32,6 +32,20 @@ var expectedFailures = []expectedFailure{{
 		return !h.redis && !slices.ContainsFunc(h.needlessLoads(), unexplained)
 	},
 	scenario: nestedReadOfAQueuedKey,
+}, {
+	name:       "without a lease, a strict read without a loader hides a running load from later ones",
+	guarantees: []string{"a read without a loader waits for a load"},
+	signature: func(h *history, v violation) bool {
+		r, t := v.read, h.items[v.read.item]
+		hides := func(other *read) bool {
+			between := t.loads[0].wanted() <= other.began.at && other.began.at <= r.began.at
+			return other.node == r.node && between && other.mayBeStrict() && h.lacksLoader(other.step) && !other.noLoad
+		}
+		return (!h.redis || h.unmarked(t.loads[0].node)) && slices.ContainsFunc(t.reads, hides)
+	},
+	scenario: scenario{options: []string{"LoadPerCall", "bus only"}, steps: []step{
+		{do: get}, {after: 10 * ms, do: get, bound: fresh, noLoader: true}, {after: 10 * ms, do: get, noLoader: true},
+	}},
 }}
 
 var nestedReadOfAQueuedKey = scenario{
