@@ -48,20 +48,18 @@ func checkNotCached(h *history, r *read) string {
 // checkJoinsLoad expects no ErrNotCached for an item whose shared load was running, and has succeeded.
 func checkJoinsLoad(h *history, r *read) string {
 	loads := h.items[r.item].loads
-	if !h.notCached(r) || !r.ordinary() || h.onTransaction(r.call) || h.degraded() || h.touched(r.item) {
+	plain := r.ordinary() && !h.onTransaction(r.call)
+	if len(loads) == 0 || !h.notCached(r) || !plain || h.degraded() || h.touched(r.item) {
 		return ""
 	}
-	for _, l := range loads {
-		running := l.began.at+h.margin() < r.began.at && r.began.at+h.margin() < l.ended.at
-		visible := h.redis && !h.unmarked(l.node) || h.isRecentEnough(l, r)
-		stored := h.isForeground(l) && l.rows[r.item].exists && h.storable(l, r.item) && !h.mayBeExtra(l, r.item)
-		if !running || !visible || !stored || l != loads[0] { // a later load may lack a lease
-			continue
-		}
-		until := max(r.ended.at, l.ended.at)
-		if h.calm(l.wanted(), until) && h.writesWithin(r.item, l.wanted()-h.leaseTTL(), until) == 0 {
-			return fmt.Sprintf("node %d loaded it %v", l.node, l.span)
-		}
+	l := loads[0] // a later load may lack a lease
+	running := l.began.at+h.margin() < r.began.at && r.began.at+h.margin() < l.ended.at
+	visible := h.redis && !h.unmarked(l.node) || h.isRecentEnough(l, r)
+	stored := h.isForeground(l) && l.rows[r.item].exists && h.storable(l, r.item) && !h.mayBeExtra(l, r.item)
+	until := max(r.ended.at, l.ended.at)
+	undisturbed := h.calm(l.wanted(), until) && h.writesWithin(r.item, l.wanted()-h.leaseTTL(), until) == 0
+	if running && visible && stored && undisturbed {
+		return fmt.Sprintf("node %d loaded it %v", l.node, l.span)
 	}
 	return ""
 }

@@ -123,7 +123,10 @@ var mutants = map[string]mutant{
 		scenario{[]string{"LoadPerCall"}, []step{{do: getMany, keys: 2}}},
 		func(h *history, reads []*read) { h.loads[0].owner = &call{reads: reads[:1]} },
 	},
-	"a read starts only its own loader": {repeated(0, "own loaders"), func(h *history, _ []*read) { h.loads[0].owner = nil }},
+	"a read starts only its own loader": {
+		repeated(0, "own loaders"),
+		func(h *history, _ []*read) { h.loads[0].owner = nil },
+	},
 	"only a read without a loader misses": {
 		scenario{[]string{"LoadPerCall"}, []step{{do: failSource, lasts: 50 * ms}, {do: get}}},
 		func(_ *history, reads []*read) { reads[0].fail(nearcache.ErrNotCached) },

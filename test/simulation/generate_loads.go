@@ -78,7 +78,8 @@ func (r race) backlog() []step {
 // dueBatches generates a batch and a larger one that find their items due at about the same time.
 func (r race) dueBatches() []step {
 	batch := func(after time.Duration, keys int) step {
-		return r.aim(step{after: after, do: getMany, cache: r.target.cache, keys: keys, noLoader: r.omitsLoader(r.t)}, r.node)
+		st := step{after: after, do: getMany, cache: r.target.cache, keys: keys, noLoader: r.omitsLoader(r.t)}
+		return r.aim(st, r.node)
 	}
 	fill := r.aim(step{do: getMany, cache: r.target.cache, keys: 12, repeat: 2, every: 100 * ms}, r.node)
 	_, due := r.ttl()
