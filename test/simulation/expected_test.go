@@ -46,6 +46,19 @@ var expectedFailures = []expectedFailure{{
 	scenario: scenario{options: []string{"LoadPerCall", "bus only"}, steps: []step{
 		{do: get}, {after: 10 * ms, do: get, bound: fresh, noLoader: true}, {after: 10 * ms, do: get, noLoader: true},
 	}},
+}, {
+	name:       "a read that joins the fetch of a read without a loader starts no refresh",
+	guarantees: []string{"due items are refreshed"},
+	signature: func(h *history, v violation) bool {
+		r := v.read
+		return r.took() > 0 && slices.ContainsFunc(h.items[r.item].reads, func(leader *read) bool {
+			fetches := leader.took() > 0 && leader.overlaps(r.began.at, r.ended.at)
+			return leader.node == r.node && fetches && h.lacksLoader(leader.step) && !leader.noLoad
+		})
+	},
+	scenario: scenario{options: []string{"LoadPerCall", "StaleWhileRevalidate"}, steps: []step{
+		{do: getItem}, {after: 2200 * ms, do: getItem, noLoader: true}, {do: getItem}, {after: 300 * ms, do: get, key: 2},
+	}},
 }}
 
 var nestedReadOfAQueuedKey = scenario{
