@@ -20,9 +20,10 @@ const (
 // stepInput is what nextStep decides from.
 type stepInput struct {
 	// These fields come from the read's plan.
-	loading loadPolicy
-	loads   bool // the read has a loader
-	waits   bool // see plan.waits
+	loading     loadPolicy
+	loads       bool // the read has a loader
+	waits       bool // see plan.waits
+	trustsRedis bool // see plan.trustsRedis
 
 	// These fields come from the last fetch.
 	reply    l2.State
@@ -69,7 +70,7 @@ func loadIf(loads bool, in stepInput) step {
 
 func atLease(in stepInput, loads bool) step {
 	switch {
-	case in.waits && (!in.loads || in.mustWait || in.mayWait):
+	case in.waits && (in.trustsRedis || in.mustWait || in.mayWait):
 		return waitForLease
 	case !loads:
 		return finish
@@ -86,7 +87,10 @@ var errLeased = errors.New("another node holds the lease")
 // stepInputOf returns the inputs that follow from a flight's plan and reply. The caller sets usable, cutOff and closed.
 func (e *executor) stepInputOf(f *flight) stepInput {
 	pl, reply := &e.plan, &f.reply
-	in := stepInput{loading: pl.strategy.loading, loads: pl.loads(), waits: pl.waits(), reply: reply.State}
+	in := stepInput{
+		loading: pl.strategy.loading, loads: pl.loads(), waits: pl.waits(), trustsRedis: pl.trustsRedis(),
+		reply: reply.State,
+	}
 	if reply.State == l2.Leased {
 		// An update can take a lease over only if it knows the lease's TTL.
 		in.mustWait = l2.IsWriteMarker(reply.Data) || in.loading == forWriter && reply.TTL <= 0

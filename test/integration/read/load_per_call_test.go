@@ -96,6 +96,38 @@ func TestReadWithoutALoaderWaitsForARunningLoad(t *testing.T) {
 	})
 }
 
+// Other nodes load a missing row one after another. Each stores nothing, and the next has taken its lease at once.
+func TestReadWithoutALoaderWaitsForNoChainOfLoads(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		const loadTime = 100 * time.Millisecond
+		server := StartMemory(t)
+		loading := NewCache(t, Open(t, OptionsFor(server)), perCall)
+		reading := NewCache(t, Open(t, OptionsFor(server)), perCall)
+		var leases []string
+		for range 10 {
+			loadInto(t, loading, "k", func(context.Context, string) (string, error) {
+				lease, _ := Stored(t, server, Prefix+"k")
+				leases = append(leases, lease)
+				return "", nearcache.ErrNotFound
+			})
+		}
+		var chain sync.WaitGroup
+		chain.Go(func() {
+			for _, lease := range leases {
+				server.Do(t, "SET", Prefix+"k", lease, "PX", "1000")
+				time.Sleep(loadTime)
+			}
+		})
+		time.Sleep(loadTime / 2)
+		began := time.Now()
+		wantAnswer(t.Context(), t, reading, "k", "not cached, none")
+		if took := time.Since(began); took == 0 || took > 2*loadTime {
+			t.Errorf("the read has waited %v for loads of %v", took, loadTime)
+		}
+		chain.Wait()
+	})
+}
+
 // GetFunc joins the fetch of a Get, which loads nothing. Another Get has begun the next fetch before GetFunc can.
 func TestReadWithALoaderDoesNotStarveAmongReadsWithout(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
