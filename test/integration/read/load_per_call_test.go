@@ -128,6 +128,77 @@ func TestReadWithoutALoaderWaitsForNoChainOfLoads(t *testing.T) {
 	})
 }
 
+func TestReadWithoutALoaderWaitsForALiveNodeButNotForADeadOne(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		client := Open(t, OptionsFor(server))
+		loading, reading := NewCache(t, client, perCall), NewCache(t, Open(t, OptionsFor(server)), perCall)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		var lease string
+		var slow sync.WaitGroup
+		slow.Go(func() {
+			loadInto(t, loading, "k", func(context.Context, string) (string, error) {
+				lease, _ = Stored(t, server, Prefix+"k")
+				time.Sleep(2500 * time.Millisecond)
+				return "v", nil
+			})
+		})
+		time.Sleep(time.Millisecond)
+		wantAnswer(ctx, t, reading, "k", "v, shared-load")
+		slow.Wait()
+
+		Check(t, client.Close(t.Context()))
+		time.Sleep(time.Minute)
+		server.Do(t, "SET", Prefix+"abandoned", lease, "PX", "5000")
+		began := time.Now()
+		wantAnswer(t.Context(), t, reading, "abandoned", "not cached, none")
+		if took := time.Since(began); took > 2*time.Second {
+			t.Errorf("the read has waited %v for a dead node", took)
+		}
+	})
+}
+
+func TestReadWithoutALoaderTakesNoErrorOfALargerBatch(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), perCall)
+		failing := func(context.Context, []string) (map[string]string, error) {
+			time.Sleep(100 * time.Millisecond)
+			return nil, errors.New("invalid input syntax: bad")
+		}
+		var batch sync.WaitGroup
+		batch.Go(func() { _, _ = cache.GetManyFunc(t.Context(), []string{"k", "bad"}, failing) })
+		time.Sleep(time.Microsecond) // the batch has begun its fetch, which the read then shares
+		wantAnswer(t.Context(), t, cache, "k", "not cached, none")
+		batch.Wait()
+	})
+}
+
+// A reader stays beyond SoftTimeout only to keep its own load from being cancelled.
+func TestReadWithoutALoaderObeysSoftTimeoutWithRequestScoped(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		config := nearcache.Config[string]{
+			LoadPerCall: true, RequestScoped: true, TTL: time.Second,
+			FailSafe: nearcache.FailSafe{MaxAge: time.Hour, SoftTimeout: 50 * time.Millisecond},
+		}
+		loading := NewCache(t, Open(t, OptionsFor(server)), config)
+		reading := NewCache(t, Open(t, OptionsFor(server)), config)
+		loadInto(t, reading, "k", Always("old"))
+		time.Sleep(2 * time.Second)
+		var slow sync.WaitGroup
+		slow.Go(func() {
+			loadInto(t, loading, "k", func(context.Context, string) (string, error) {
+				time.Sleep(3 * time.Second)
+				return "new", nil
+			})
+		})
+		time.Sleep(time.Millisecond)
+		wantAnswer(t.Context(), t, reading, "k", "old, last-good")
+		slow.Wait()
+	})
+}
+
 // GetFunc joins the fetch of a Get, which loads nothing. Another Get has begun the next fetch before GetFunc can.
 func TestReadWithALoaderDoesNotStarveAmongReadsWithout(t *testing.T) {
 	Virtual(t, func(t *testing.T) {

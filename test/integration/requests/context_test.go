@@ -190,6 +190,30 @@ func TestRequestScopedKeepsClosuresInsideTheirCall(t *testing.T) {
 	})
 }
 
+func TestAbortedTransactionFailsNoReadWithoutALoader(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		errAborted := errors.New("the transaction is aborted")
+		cache := newNode(t, StartMemory(t), nearcache.Config[string]{LoadPerCall: true})
+		var other sync.WaitGroup
+		other.Go(func() {
+			time.Sleep(time.Microsecond) // the transaction has begun its fetch, which this read then shares
+			if _, err := cache.Get(t.Context(), "a"); !errors.Is(err, nearcache.ErrNotCached) {
+				t.Errorf("the read without a loader returned %v", err)
+			}
+		})
+		ctx, end := inTransaction(t, "aborted")
+		defer end()
+		_, err := cache.GetFunc(ctx, "a", func(ctx context.Context, key string) (string, error) {
+			_, _ = new(database).load(ctx, key)
+			return "", errAborted
+		})
+		if !errors.Is(err, errAborted) {
+			t.Errorf("the read in the transaction returned %v", err)
+		}
+		other.Wait()
+	})
+}
+
 func TestAbortedTransactionFailsOnlyItsOwnRequest(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		errAborted := errors.New("the transaction is aborted")
