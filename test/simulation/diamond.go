@@ -109,11 +109,20 @@ func checkComputedOnce(h *history) string {
 		if c.strict() && h.mayBeTainted(same[0]) {
 			most *= 2
 		}
-		if len(same) > most+h.retriesAfter(same[:len(same)-1], c) {
+		if len(same) > most+h.retriesAfter(same[:len(same)-1], c)+cancelledWith(same[:len(same)-1], c) {
 			return fmt.Sprintf("%v computed %+v %v", c, m.key, lists.Map(same, func(m *computation) span { return m.span }))
 		}
 	}
 	return ""
+}
+
+// cancelledWith returns 1 if a computation was cancelled as its outermost read gave up, and otherwise 0. Another
+// computation of that read may go on without a reader, and then needs the cancelled value again.
+func cancelledWith(earlier []*computation, outermost *call) int {
+	cancelled := lists.Filter(earlier, func(m *computation) bool {
+		return errors.Is(m.err, context.Canceled) && outermost.expired() && m.ended.at == outermost.ended.at
+	})
+	return min(len(cancelled), 1)
 }
 
 // maxRetries is how often a read computes again after a timeout that may be another caller's.
