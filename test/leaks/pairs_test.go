@@ -52,6 +52,7 @@ var slowToSettle = map[string]pace{
 	"PerCall_tags/db_slow":          {period: 18 * time.Second},
 	"Store/redis_hangs":             {period: 18 * time.Second},
 	"NoMarkers/db_hangs":            {period: 18 * time.Second},
+	"MaxConcurrentLoads/db_hangs":   {period: 60 * time.Second},
 	"MaxConcurrentLoads/redis_slow": {period: 24 * time.Second},
 	"Load_limit/redis_slow":         {period: 30 * time.Second},
 }
