@@ -150,7 +150,7 @@ type cache struct {
 
 	config     erasedConfig
 	node       *node.Node
-	scope      *node.Scope
+	lifetime   *node.Lifetime
 	shard      *localcache.Shard
 	limiter    inflight.Limiter // grants the turns, and identifies this cache in cycle detection
 	contexts   reqctx.Keys
@@ -204,7 +204,7 @@ func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 		keySizes: heapsize.New(config.key), valueSizes: heapsize.New(config.value),
 		queues: make(map[anyKey]*queue),
 	}
-	c.scope, c.view = n.NewScope(config.Name), config.newView(n.Local, config.Name)
+	c.lifetime, c.view = n.NewLifetime(config.Name), config.newView(n.Local, config.Name)
 	c.base = c.view.Key("")
 	c.switches.Init(n)
 	advisor := readthrough.Advisor{Logger: n.Logger, Cache: config.Name}
@@ -242,7 +242,7 @@ func (c *Cache[K, V]) Close(ctx context.Context) error { return c.core.close(ctx
 
 func (c *cache) close(ctx context.Context) error {
 	c.switches.Set(readthrough.Closed, true)
-	return c.scope.Close(ctx, func() {
+	return c.lifetime.Close(ctx, func() {
 		c.view.Close()
 		c.node.Caches.UnregisterDerived(c.config.Name)
 	})

@@ -42,7 +42,7 @@ func keyOfGet(cmd redis.Cmder) (get *redis.StringCmd, key string, ok bool) {
 
 // readParts appends the name and the arguments of a cacheable read to parts, as strings. It returns nil unless L1 may
 // answer commands of that name and type, and the first key is under the prefixes.
-func (s *scope) readParts(parts []string, cmd redis.Cmder) []string {
+func (f *keyFilter) readParts(parts []string, cmd redis.Cmder) []string {
 	args := cmd.Args()
 	name := adapter.CacheableName(nameOf(cmd))
 	if name == "" || len(args) < 2 || codecOf(cmd) == nil {
@@ -57,7 +57,7 @@ func (s *scope) readParts(parts []string, cmd redis.Cmder) []string {
 	parts = append(parts, name)
 	for i, arg := range args[1:] {
 		text, ok := textOf(arg)
-		if !ok || i == 0 && !adapter.UnderOneOf(text, s.prefixes) {
+		if !ok || i == 0 && !adapter.UnderOneOf(text, f.prefixes) {
 			return nil
 		}
 		parts = append(parts, text)
@@ -92,15 +92,17 @@ func textOf(arg any) (text string, ok bool) {
 	return "", false
 }
 
-// A scope holds the key prefixes that matter to a cache: Options.Prefixes and Options.UnorderedPrefixes.
-type scope struct{ prefixes, unordered []string }
+// A keyFilter holds the key prefixes that matter to a cache: Options.Prefixes and Options.UnorderedPrefixes.
+type keyFilter struct{ prefixes, unordered []string }
 
-func scopeOf(cache adapter.Cache) scope { return scope{cache.Prefixes(), cache.UnorderedPrefixes()} }
+func keyFilterOf(cache adapter.Cache) keyFilter {
+	return keyFilter{cache.Prefixes(), cache.UnorderedPrefixes()}
+}
 
 // addEffects adds to e the keys that a command reads or writes, and whether later reads must see all writes before the
 // command, as after a lock. Values may be large, so an argument is converted to a string only if it can be a keyword, a
 // key under the prefixes, or a key count.
-func (s *scope) addEffects(e *adapter.Effects, cmd redis.Cmder) {
+func (f *keyFilter) addEffects(e *adapter.Effects, cmd redis.Cmder) {
 	const longestOption = len("FLUSHALL")
 	parts := make([]string, 0, shortCommand)
 	for i, arg := range cmd.Args() {
@@ -115,12 +117,12 @@ func (s *scope) addEffects(e *adapter.Effects, cmd redis.Cmder) {
 		case []byte:
 			begins := func(prefix string) bool { return len(arg) >= len(prefix) && string(arg[:len(prefix)]) == prefix }
 			mayBeKeyword := i == 0 || len(arg) <= longestOption
-			if mayBeKeyword || slices.ContainsFunc(s.prefixes, begins) || slices.ContainsFunc(s.unordered, begins) {
+			if mayBeKeyword || slices.ContainsFunc(f.prefixes, begins) || slices.ContainsFunc(f.unordered, begins) {
 				text = string(arg)
 			}
 		default:
 			count, isInt := arg.(int)
-			mayBeCount := isInt && count < len(cmd.Args()) || len(s.unordered) > 0
+			mayBeCount := isInt && count < len(cmd.Args()) || len(f.unordered) > 0
 			mayBeKeyOrCount := i == 1 || i == 2 && mayBeCount
 			if mayBeKeyOrCount {
 				text, _ = textOf(arg)
@@ -128,17 +130,17 @@ func (s *scope) addEffects(e *adapter.Effects, cmd redis.Cmder) {
 		}
 		parts = append(parts, text)
 	}
-	e.AddExempting(parts, s.prefixes, s.unordered)
+	e.AddExempting(parts, f.prefixes, f.unordered)
 }
 
 // addEffectsIn is addEffects for a connection that may be inside MULTI. t is nil for a pooled connection.
-func (s *scope) addEffectsIn(t *adapter.Transaction, all *adapter.Effects, cmd redis.Cmder) {
+func (f *keyFilter) addEffectsIn(t *adapter.Transaction, all *adapter.Effects, cmd redis.Cmder) {
 	if t == nil {
-		s.addEffects(all, cmd)
+		f.addEffects(all, cmd)
 		return
 	}
 	var e adapter.Effects
-	s.addEffects(&e, cmd)
+	f.addEffects(&e, cmd)
 	t.Pass(nameOf(cmd), e, all)
 }
 

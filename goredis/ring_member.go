@@ -155,13 +155,13 @@ func (m *member) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proce
 func (m *member) report(ctx context.Context, cmds ...redis.Cmder) {
 	adapter.RecordUncached(ctx)
 	var e adapter.Effects
-	s := scope{prefixes: m.ring.prefixes()} // until the cache is open, UnorderedPrefixes is ignored
+	filter := keyFilter{prefixes: m.ring.prefixes()} // until the cache is open, UnorderedPrefixes is ignored
 	opened := m.cache()
 	if opened != nil {
-		s = opened.scope
+		filter = opened.keyFilter
 	}
 	for _, cmd := range cmds {
-		s.addEffects(&e, cmd)
+		filter.addEffects(&e, cmd)
 	}
 	e.NoteWrites(ctx) // other nodes may cache these keys, so a read-your-writes session must learn of the write
 	if opened != nil {

@@ -66,8 +66,8 @@ type registration struct {
 }
 
 type siblings struct {
-	scope  // the prefixes of all these caches
-	caches []adapter.Cache
+	keyFilter // the prefixes of all these caches
+	caches    []adapter.Cache
 }
 
 func (r *registration) findSiblings(candidates []*registration) {

@@ -9,7 +9,7 @@ import (
 
 // Slots move back to back, so during each scan one migration ends and the next begins.
 func TestTheWholeCopyAdvancesDuringAResharding(t *testing.T) {
-	c := coverage{scope: scope{slot: anySlot}}
+	c := coverage{keyRange: keyRange{slot: anySlot}}
 	c.reset()
 	for scan := 1; scan <= 3*maxHoles; scan++ {
 		p := &plan{slots: new(c.missing)}

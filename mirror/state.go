@@ -141,7 +141,7 @@ func (m *mirror) backlogged() bool { return m.backlog > max(m.maxBytes, minBackl
 // mirror's slots.
 func (m *mirror) slotOf(key string) *topology.SlotSet {
 	if !m.node.Servers.Slotted() {
-		return m.scope.slots()
+		return m.keyRange.slots()
 	}
 	return oneSlot(tracking.Slot(m.keys.Prefix, key))
 }

@@ -68,7 +68,7 @@ func (m *mirror) whyBehind() error {
 	if m.coverage.live && !m.coverage.incomplete() {
 		return cmp.Or(m.stats.Err, errBehind)
 	}
-	return cmp.Or(m.scope.checkTracked(), m.stats.Err, errRescans)
+	return cmp.Or(m.keyRange.checkTracked(), m.stats.Err, errRescans)
 }
 
 func (m *mirror) snapshot() telemetry.MirrorSnapshot {
@@ -113,7 +113,7 @@ func (m *mirror) evictingPolicy() string {
 	}
 	var volatile bool
 	m.locked(func() { volatile = m.volatile > 0 })
-	for _, s := range m.scope.primaries() {
+	for _, s := range m.keyRange.primaries() {
 		if policy := m.node.Touch.Eviction(s); strings.HasPrefix(policy, "allkeys-") || volatile && strings.HasPrefix(policy, "volatile-") {
 			return policy
 		}

@@ -38,8 +38,8 @@ func (e *executor) spawn(do func(context.Context)) (started bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.goroutines > 0 {
-		e.Scope.GoOn(request, run)
-	} else if !e.Scope.Go(request, run) {
+		e.Lifetime.GoOn(request, run)
+	} else if !e.Lifetime.Go(request, run) {
 		return false
 	}
 	c.goroutines++

@@ -12,7 +12,7 @@ import (
 func (e *executor) keepAlive() localcache.Instant {
 	due, now := e.nextKeepAlive.Load(), localcache.Now()
 	if int64(now) >= due && e.nextKeepAlive.CompareAndSwap(due, int64(now.Add(l2.AliveInterval))) {
-		e.Scope.GoOn(context.Background(), func(ctx context.Context) { e.Node.Remote.Holders.KeepAlive(ctx, e.Keys.Prefix) })
+		e.Lifetime.GoOn(context.Background(), func(ctx context.Context) { e.Node.Remote.Holders.KeepAlive(ctx, e.Keys.Prefix) })
 	}
 	return localcache.Instant(e.nextKeepAlive.Load())
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// A Scope is the lifetime of one cache. It ends with its own Close or with the node's.
-type Scope struct {
+// A Lifetime owns the goroutines of one cache. It ends with its own Close or with the node's.
+type Lifetime struct {
 	node   *Node
 	cache  string
 	work   background.Work
@@ -22,64 +22,64 @@ type Scope struct {
 	done   chan struct{} // closed when Close returns
 }
 
-// NewScope returns the scope of the named cache.
-func (n *Node) NewScope(cache string) *Scope {
-	s := &Scope{node: n, cache: cache, done: make(chan struct{})}
-	s.work.Init(&n.Work, errs.ErrClosed)
-	return s
+// NewLifetime returns the lifetime of the named cache.
+func (n *Node) NewLifetime(cache string) *Lifetime {
+	l := &Lifetime{node: n, cache: cache, done: make(chan struct{})}
+	l.work.Init(&n.Work, errs.ErrClosed)
+	return l
 }
 
 // Err returns an ErrClosed if the cache or the node is closed.
-func (s *Scope) Err() error {
+func (l *Lifetime) Err() error {
 	switch {
-	case s.node.Closed():
+	case l.node.Closed():
 		return errs.ErrClosed
-	case s.closed.Load():
+	case l.closed.Load():
 		// %.0w matches ErrClosed without its text, which is about the client.
-		return fmt.Errorf("%.0wnearcache: the cache %q is closed: make a new one with New", errs.ErrClosed, s.cache)
+		return fmt.Errorf("%.0wnearcache: the cache %q is closed: make a new one with New", errs.ErrClosed, l.cache)
 	}
 	return nil
 }
 
-// Go runs do on a new goroutine that Close waits for. Its context has the values of ctx, and ends with the scope
-// instead of with ctx. Go reports false if the scope is closed.
-func (s *Scope) Go(ctx context.Context, do func(context.Context)) bool {
-	return s.node.spawn(ctx, &s.work, do)
+// Go runs do on a new goroutine that Close waits for. Its context has the values of ctx, and ends with the cache
+// instead of with ctx. Go reports false if the cache is closed.
+func (l *Lifetime) Go(ctx context.Context, do func(context.Context)) bool {
+	return l.node.spawn(ctx, &l.work, do)
 }
 
-// GoOn is Go for a goroutine of the scope that hands work to another goroutine. It cannot fail: Close lets that work
+// GoOn is Go for a goroutine of the cache that hands work to another goroutine. It cannot fail: Close lets that work
 // finish.
-func (s *Scope) GoOn(ctx context.Context, do func(context.Context)) {
-	s.node.Work.More()
-	s.work.More()
-	s.node.run(ctx, &s.work, do)
+func (l *Lifetime) GoOn(ctx context.Context, do func(context.Context)) {
+	l.node.Work.More()
+	l.work.More()
+	l.node.run(ctx, &l.work, do)
 }
 
-// Close waits for the scope's goroutines, cancels them when ctx ends, and then calls release. Meanwhile it makes one
+// Close waits for the cache's goroutines, cancels them when ctx ends, and then calls release. Meanwhile it makes one
 // attempt to send the pending invalidations under the prefixes. A second call waits for the first.
-func (s *Scope) Close(ctx context.Context, release func(), prefixes ...string) error {
-	if !s.closed.CompareAndSwap(false, true) {
-		return background.Wait(ctx, s.done)
+func (l *Lifetime) Close(ctx context.Context, release func(), prefixes ...string) error {
+	if !l.closed.CompareAndSwap(false, true) {
+		return background.Wait(ctx, l.done)
 	}
-	defer close(s.done)
+	defer close(l.done)
 	defer release()
-	limit, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.node.RemoteTimeout)
+	limit, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.node.RemoteTimeout)
 	defer cancel()
 	var attempts []pending.Attempt
 	for _, prefix := range prefixes {
-		attempts = append(attempts, s.node.Remote.PendingDeletions.AttemptAll(prefix))
+		attempts = append(attempts, l.node.Remote.PendingDeletions.AttemptAll(prefix))
 	}
-	err := s.work.Close(ctx, s.node.RemoteTimeout)
+	err := l.work.Close(ctx, l.node.RemoteTimeout)
 	for _, attempt := range attempts {
 		attempt.Wait(limit)
 	}
 	for _, prefix := range prefixes { // announcements come last, because each deletion queues one
-		s.node.Remote.PendingAnnouncements.Attempt(prefix).Wait(limit)
+		l.node.Remote.PendingAnnouncements.Attempt(prefix).Wait(limit)
 	}
 	return err
 }
 
-// spawn is Scope.Go for the work of a cache, or of the node itself if cache is nil.
+// spawn is Lifetime.Go for the work of a cache, or of the node itself if cache is nil.
 func (n *Node) spawn(ctx context.Context, cache *background.Work, do func(context.Context)) bool {
 	if !n.Work.Begin() {
 		return false
