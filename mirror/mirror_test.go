@@ -720,8 +720,9 @@ func TestNewRefusesTheItemsOfATaggedCache(t *testing.T) {
 		}
 		open(t, client, at("user:flags:"))
 
-		NewCache(t, client, nearcache.Config[string]{Name: "items", Prefix: Prefix + "shop:item:"})
-		NewCache(t, client, nearcache.Config[string]{Name: "tags", Prefix: Prefix + "shop:tag:"})
+		// Plain caches may have the names and prefixes that NewTagged would choose.
+		NewCache(t, client, nearcache.Config[string]{Name: "shop", Prefix: Prefix + "shop:item:"})
+		NewCache(t, client, nearcache.Config[string]{Name: "shop tags", Prefix: Prefix + "shop:tag:"})
 		open(t, client, at("shop:"))
 
 		Check(t, tagged.Close(t.Context()))
