@@ -19,16 +19,17 @@ import (
 // deadlock that involves this lock, so only the limit ends one.
 const maxKept = time.Second
 
-// An updateLock is the lock that one Update holds. The zero updateLock holds nothing.
-type updateLock struct {
+// A fleetLock is an item's lock in Redis. With Store, it lets one Update of the item run at a time on all nodes. The
+// zero fleetLock holds nothing.
+type fleetLock struct {
 	*l2.Lock
 	keepUntil time.Time // zero until Store has written in a transaction
 }
 
-func (l *updateLock) awaitsCommit() bool { return !l.keepUntil.IsZero() }
+func (l *fleetLock) awaitsCommit() bool { return !l.keepUntil.IsZero() }
 
 // renew extends the lock, and reports false if it is lost.
-func (l *updateLock) renew(ctx context.Context) (held bool, err error) {
+func (l *fleetLock) renew(ctx context.Context) (held bool, err error) {
 	l.Dirty = l.awaitsCommit() // a failed renewal ends the lock, while Redis may hold an uncommitted value
 	held, err = l.Renew(ctx)
 	if held {
@@ -39,17 +40,18 @@ func (l *updateLock) renew(ctx context.Context) (held bool, err error) {
 	return held, err
 }
 
-// A keptLock is a scope's handle of a lock. The lock itself belongs to the goroutine that runs Writer.hold.
-type keptLock struct {
-	handOver   chan updateLock // yields the lock once, or closes if hold releases it
-	scopeEnded chan bool       // gets the argument of Release
-	done       chan struct{}   // closes when hold returns
+// A lockHandle is what a scope has of the fleetLock that it keeps. The lock itself belongs to the goroutine that runs
+// Writer.hold.
+type lockHandle struct {
+	handOver   chan fleetLock // yields the lock once, or closes if hold releases it
+	scopeEnded chan bool      // gets the argument of Release
+	done       chan struct{}  // closes when hold returns
 }
 
 // Release implements deferral.Lock.
-func (k *keptLock) Release(accepted bool) (done <-chan struct{}) {
-	k.scopeEnded <- accepted
-	return k.done
+func (h *lockHandle) Release(accepted bool) (done <-chan struct{}) {
+	h.scopeEnded <- accepted
+	return h.done
 }
 
 // keeperOf returns the scope that keeps this cache's locks for the transaction of ctx. There is none without a loader,
@@ -65,29 +67,29 @@ func (w *Writer) lockName(key string) deferral.LockName {
 	return deferral.LockName{Target: w.DeferredKeys, Key: w.Keys.Full(key)}
 }
 
-// takeKept takes an item's lock back from a scope. It returns the zero updateLock if the scope no longer has it.
-func (w *Writer) takeKept(keeper deferral.Keeper, key string) updateLock {
-	if kept, ok := keeper.Take(w.lockName(key)).(*keptLock); ok {
-		return <-kept.handOver
+// takeKept takes an item's lock back from a scope. It returns the zero fleetLock if the scope no longer has it.
+func (w *Writer) takeKept(keeper deferral.Keeper, key string) fleetLock {
+	if handle, ok := keeper.Take(w.lockName(key)).(*lockHandle); ok {
+		return <-handle.handOver
 	}
-	return updateLock{}
+	return fleetLock{}
 }
 
 // keep leaves a lock to the scope of ctx. If it reports false, the caller must release the lock. The caller has called
 // Node.Begin.
-func (w *Writer) keep(ctx context.Context, key string, lock updateLock) bool {
+func (w *Writer) keep(ctx context.Context, key string, lock fleetLock) bool {
 	if !time.Now().Before(lock.keepUntil) {
 		return false
 	}
 	keeper := w.keeperOf(ctx)
-	kept := &keptLock{handOver: make(chan updateLock), scopeEnded: make(chan bool, 1), done: make(chan struct{})}
-	if !keeper.Keep(w.lockName(key), kept) {
+	handle := &lockHandle{handOver: make(chan fleetLock), scopeEnded: make(chan bool, 1), done: make(chan struct{})}
+	if !keeper.Keep(w.lockName(key), handle) {
 		return false
 	}
 	w.Work.More() // Close must wait, or other nodes would wait until the lock expires
 	go func() {
 		defer w.Work.End()
-		w.hold(lock, kept, keeper)
+		w.hold(lock, handle, keeper)
 	}()
 	return true
 }
@@ -96,20 +98,20 @@ func (w *Writer) keep(ctx context.Context, key string, lock updateLock) bool {
 //
 // If the scope's invalidation is late or lost, Redis may hold a value that was rolled back. hold then releases the lock
 // as dirty, so that the next Update deletes that value.
-func (w *Writer) hold(lock updateLock, kept *keptLock, keeper deferral.Keeper) {
-	defer close(kept.done)
+func (w *Writer) hold(lock fleetLock, handle *lockHandle, keeper deferral.Keeper) {
+	defer close(handle.done)
 	limit, cancel := context.WithDeadline(w.Work.WithValues(context.Background()), lock.keepUntil)
 	defer cancel()
 	select {
-	case kept.handOver <- lock:
+	case handle.handOver <- lock:
 		return
-	case accepted := <-kept.scopeEnded:
+	case accepted := <-handle.scopeEnded:
 		lock.Dirty = !accepted
 	case <-limit.Done():
 		lock.Dirty = lock.Dirty || !keeper.IsOpen() || w.Node.Closed()
 	}
 	lapsed := errors.Is(limit.Err(), context.DeadlineExceeded) && keeper.IsOpen() && !w.Node.Closed()
-	close(kept.handOver)
+	close(handle.handOver)
 	lock.Release(context.Background())
 	if lapsed {
 		w.warnOfLapse()

@@ -19,7 +19,7 @@ import (
 //
 // A dirty lock means that its last holder may have changed the database without deleting the key. The key may then hold
 // an older value that a reader has loaded meanwhile, so lockFleet deletes the key if the cache has a loader.
-func (w *Writer) lockFleet(ctx context.Context, key string, lock *updateLock) (Failures, error) {
+func (w *Writer) lockFleet(ctx context.Context, key string, lock *fleetLock) (Failures, error) {
 	acquired := lock.Lock != nil
 	if !acquired {
 		lock.Lock = w.Leases.NewLock(w.Keys.Full(key), w.lockTTL(ctx))
@@ -33,7 +33,7 @@ func (w *Writer) lockFleet(ctx context.Context, key string, lock *updateLock) (F
 	if lock.Dirty && w.LoaderInfo.HasLoader() {
 		// Only the deletion counts. A failed announcement is queued, and Update reads Redis, so it need not wait.
 		var failures Failures
-		_, err := w.withLocalEviction(ctx, []string{key}, func(full []string) Failures {
+		_, err := w.evictAndAnnounce(ctx, []string{key}, func(full []string) Failures {
 			failures = one(w.delete(ctx, full[0]))
 			return failures
 		})
@@ -56,13 +56,13 @@ func (w *Writer) lockTTL(ctx context.Context) time.Duration {
 }
 
 // unlockFleet releases the lock, if there is one, or leaves it to the scope of its transaction.
-func (w *Writer) unlockFleet(ctx context.Context, key string, lock *updateLock) {
+func (w *Writer) unlockFleet(ctx context.Context, key string, lock *fleetLock) {
 	if lock.Lock != nil && !w.keep(ctx, key, *lock) {
 		lasting, cancel := untilDeadline(ctx)
 		defer cancel()
 		lock.Release(lasting)
 	}
-	*lock = updateLock{}
+	*lock = fleetLock{}
 }
 
 // crowdedPause keeps waiters from spinning when Redis's tracking table is full, and Redis keeps sending invalidations
