@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/deferral"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -18,27 +17,6 @@ import (
 // maxKept limits how long a scope keeps a lock, counted from its first Update of the item. The database cannot see a
 // deadlock that involves this lock, so only the limit ends one.
 const maxKept = time.Second
-
-// A fleetLock is an item's lock in Redis. With Store, it lets one Update of the item run at a time on all nodes. The
-// zero fleetLock holds nothing.
-type fleetLock struct {
-	*l2.Lock
-	keepUntil time.Time // zero until Store has written in a transaction
-}
-
-func (l *fleetLock) awaitsCommit() bool { return !l.keepUntil.IsZero() }
-
-// renew extends the lock, and reports false if it is lost.
-func (l *fleetLock) renew(ctx context.Context) (held bool, err error) {
-	l.Dirty = l.awaitsCommit() // a failed renewal ends the lock, while Redis may hold an uncommitted value
-	held, err = l.Renew(ctx)
-	if held {
-		l.Dirty = false
-	} else {
-		l.keepUntil = time.Time{}
-	}
-	return held, err
-}
 
 // A lockHandle is what a scope has of the fleetLock that it keeps. The lock itself belongs to the goroutine that runs
 // Writer.hold.

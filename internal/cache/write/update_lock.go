@@ -14,6 +14,27 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
+// A fleetLock is an item's lock in Redis. With Store, it lets one Update of the item run at a time on all nodes. The
+// zero fleetLock holds nothing.
+type fleetLock struct {
+	*l2.Lock
+	keepUntil time.Time // zero until Store has written in a transaction
+}
+
+func (l *fleetLock) awaitsCommit() bool { return !l.keepUntil.IsZero() }
+
+// renew extends the lock, and reports false if it is lost.
+func (l *fleetLock) renew(ctx context.Context) (held bool, err error) {
+	l.Dirty = l.awaitsCommit() // a failed renewal ends the lock, while Redis may hold an uncommitted value
+	held, err = l.Renew(ctx)
+	if held {
+		l.Dirty = false
+	} else {
+		l.keepUntil = time.Time{}
+	}
+	return held, err
+}
+
 // lockFleet acquires the item's lock in Redis, unless the caller already holds it. No other Update of the item then
 // runs on any node. The caller calls unlockFleet, even after an error.
 //

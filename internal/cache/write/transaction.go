@@ -1,0 +1,30 @@
+package write
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/go-nearcache/nearcache/internal/usercode"
+)
+
+func (w *Writer) defers(ctx context.Context, keys ...string) bool {
+	return w.Defer != nil && w.Defer(ctx, keys...)
+}
+
+func (w *Writer) warnOfUncommitted(ctx context.Context) {
+	w.warnUncommitted.Do(func() {
+		w.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelWarn,
+			"nearcache: Store or Remove writes in its caller's transaction, so the cache changes before the commit: "+
+				"wrap the transaction in DeferInvalidations, or call Invalidate after the commit or rollback",
+			slog.String("cache", w.Keys.Cache))
+	})
+}
+
+func (w *Writer) warnOfUpdateInTransaction(ctx context.Context) {
+	w.warnUpdate.Do(func() {
+		w.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelWarn,
+			"nearcache: Update in a transaction can lose an update, for example if the transaction lasts over 1 s: "+
+				"to rule that out, read the row with SELECT ... FOR UPDATE, write it, and call Invalidate",
+			slog.String("cache", w.Keys.Cache))
+	})
+}

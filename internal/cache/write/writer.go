@@ -1,0 +1,118 @@
+// Package write changes the items of one cache, in Redis and optionally in the database.
+//
+// Two rules hold throughout. A write that Redis may have executed is never retried, because a second attempt might undo
+// another node's later write. If the cache can load the item again, a failed write becomes a deletion. A late deletion
+// only costs a load, while a late value would be stale.
+package write
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/deferral"
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
+)
+
+// Redis is the part of l2.Store that a Writer uses.
+type Redis interface {
+	Put(ctx context.Context, key string, data []byte, ttl time.Duration, late func(error)) error
+	PutMany(ctx context.Context, keys []string, values []l2.Setting) []error
+	AwaitLateWrites(ctx context.Context, keys ...string) []error
+	ByShard(keys []string, write func(l2.Shard) []error) []error
+	Touch(ctx context.Context, key string, ttl, usual time.Duration) (touched, hadMore bool, err error)
+	Delete(ctx context.Context, keys []string, goneTTL time.Duration) []error
+	DeleteInRedis(ctx context.Context, keys []string, goneTTL time.Duration) []error
+	ScheduleSecondDeletion(keys []string, goneTTL time.Duration)
+	TryPending(ctx context.Context, keys []string)
+	QueueDelete(key string) (queued bool)
+	WriteAndRemember(keys []string, write func() []error) []error
+	WriteThrough(key string, data []byte, ttl time.Duration, write func() (written bool, err error)) (bool, error)
+	Overwrite(keys []string, write func() []error) []error
+	Supersede(keys []string, write func() []error) []error
+	RunDetached(ctx context.Context, do func(context.Context) error, written ...string) error
+}
+
+// Leases is the part of l2.Leases that a Writer uses.
+type Leases interface {
+	Mark(ctx context.Context, key, marker string, ttl time.Duration) error
+	Acquire(ctx context.Context, key, data string, ttl time.Duration) (bool, error)
+	Replace(ctx context.Context, key, expected string, data []byte, ttl time.Duration) (bool, error)
+	ReplaceDue(ctx context.Context, key, expected string, data []byte, ttl, left time.Duration) (bool, error)
+	Release(ctx context.Context, key, lease string, over *l2.Reply)
+	NewLock(key string, hold time.Duration) *l2.Lock
+}
+
+// Tombstones is the part of l2.Tombstones that a Writer uses.
+type Tombstones interface {
+	WriteLag(ctx context.Context, keys ...string) error
+}
+
+// Node is the part of node.Node that a Writer uses.
+type Node interface {
+	Begin() bool
+	End()
+	Closed() bool
+	Overwritten(keys ...string)
+	Announce(ctx context.Context, keys []string) error
+	Unavailable(cache string, cause error) error
+}
+
+// A Writer writes the items of one cache. Set the exported fields before use.
+//
+// Its methods return two kinds of errors. An error result means that the write was rejected before it changed anything.
+// A Failures result holds the outcome of each key for a write that was attempted.
+type Writer struct {
+	Keys       keycodec.Space
+	Codec      *valuecodec.Codec
+	Expiry     *expiry.Policy
+	Redis      Redis
+	Leases     Leases
+	Tombstones Tombstones
+	Node       Node
+	Work       *background.Work // the node's
+	Pushes     *node.Pushes
+	LoaderInfo *node.LoaderInfo
+
+	// Check fails if the cache is closed, or cannot hold the key.
+	Check func(key string) error
+	// Read reads an item for Update: see readthrough.Pipeline.ForUpdate.
+	Read        func(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error)
+	Watch       func(key string) (invalidated <-chan struct{}, release func())
+	TraceParent func(context.Context) string
+	// Storing is called with the value's TTL before each command that writes the key. inflight.MissPredictor then does
+	// not mistake that command's invalidation for a deletion.
+	Storing func(key string, ttl time.Duration)
+
+	// Defer leaves the invalidation of keys to the scope of ctx, and reports whether one is open. It may be nil.
+	Defer func(ctx context.Context, keys ...string) bool
+	// DeferredKeys is the target under which Defer records the keys.
+	DeferredKeys deferral.Target
+
+	// Store and Remove change the database. They may be nil and must not panic.
+	Store  func(ctx context.Context, key string, value erased.Value) error
+	Remove func(ctx context.Context, key string) error
+
+	Contexts reqctx.Keys // the context keys that Store and Remove look up
+	Logger   *slog.Logger
+
+	NoRedis bool // the client has no Redis, so a write caches nothing and only invalidates
+
+	// Generations means that the values are the generations of tags, so that SetMany is an invalidation.
+	Generations bool
+
+	LoadTimeout, LeaseTTL, RemoteTimeout time.Duration
+
+	queues          updateQueues
+	warnUncommitted sync.Once
+	warnUpdate      sync.Once
+	warnLapse       sync.Once
+}
