@@ -27,3 +27,6 @@ func (e *unfinished) Error() string {
 
 func (e *unfinished) Is(target error) bool { return target != ErrPending && errors.Is(e.err, target) }
 func (e *unfinished) As(target any) bool   { return errors.As(e.err, target) }
+
+// IsFinal reports whether a write has failed, and the node does not finish it.
+func IsFinal(err error) bool { return err != nil && !errors.Is(err, ErrPending) }

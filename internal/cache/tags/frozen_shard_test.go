@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -41,14 +42,14 @@ func (s skippedShard) setMany(t *testing.T, keys ...string) (written []string, f
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	ttls := slices.Repeat([]time.Duration{time.Hour}, len(keys))
-	failures, err := x.Write(ctx, Set, keys, ttls, func(locations []string, _ []int) ([]error, error) {
+	result := x.Write(ctx, Set, keys, ttls, func(locations []string, _ []int) write.Result {
 		if ctx.Err() == nil {
 			written = lists.Map(locations, KeyOf)
 		}
-		return nil, nil
+		return write.Result{}
 	})
-	must(t, err)
-	return written, failures
+	must(t, result.Rejection)
+	return written, result.Failures
 }
 
 func TestABatchDoesNotWaitForASkippedShard(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
@@ -32,24 +33,23 @@ func locate(t *testing.T, x *Index, flags readthrough.Flags) string {
 // deleting stands for Index.Delete among the changes of a test.
 const deleting Change = -1
 
-// write changes the item "k", and returns its key in Redis if the write got that far.
-func write(t *testing.T, f *fake, x *Index, change Change) (full string, _ error) {
+// writeItem changes the item "k", and returns its key in Redis if the write got that far.
+func writeItem(t *testing.T, f *fake, x *Index, change Change) (full string, _ error) {
 	t.Helper()
-	do := func(locations []string) ([]error, error) {
+	do := func(locations []string) write.Result {
 		full = x.Items.Full(locations[0])
 		f.set(full, "v")
-		return nil, nil
+		return write.Result{}
 	}
-	var failures []error
-	var err error
+	var result write.Result
 	if change == deleting {
-		failures, err = x.Delete(t.Context(), []string{"k"}, do)
+		result = x.Delete(t.Context(), []string{"k"}, do)
 	} else {
-		failures, err = x.Write(t.Context(), change, []string{"k"}, []time.Duration{time.Hour},
-			func(locations []string, _ []int) ([]error, error) { return do(locations) })
+		result = x.Write(t.Context(), change, []string{"k"}, []time.Duration{time.Hour},
+			func(locations []string, _ []int) write.Result { return do(locations) })
 	}
-	must(t, err)
-	return full, failures[0]
+	must(t, result.Rejection)
+	return full, result.Failures[0]
 }
 
 func TestAnItemMovesOnlyWhenOneOfItsTagsIsInvalidated(t *testing.T) {
@@ -120,7 +120,7 @@ func TestReadersShareASubstituteLocationDuringAnOutage(t *testing.T) {
 	}
 	for name, end := range map[string]func(){
 		"an invalidation": func() { must(t, x.InvalidateAll(t.Context())) },
-		"a deletion":      func() { _, _ = write(t, &f, x, deleting) },
+		"a deletion":      func() { _, _ = writeItem(t, &f, x, deleting) },
 	} {
 		locate(t, x, 0)
 		f.evicted = nil
@@ -158,7 +158,7 @@ func TestAWriteDeletesTheItemOfAnotherRelease(t *testing.T) {
 		loaded := locate(t, old, 0)
 		must(t, old.Register(t.Context(), []string{loaded}, []time.Duration{time.Hour}))
 		f.set(old.Items.Full(loaded), "v")
-		own, err := write(t, &f, current, change)
+		own, err := writeItem(t, &f, current, change)
 		must(t, err)
 		if deleted := f.keys[old.Items.Full(loaded)] == ""; deleted != deletes || f.keys[own] == "" {
 			t.Errorf("change %d: Redis holds %q; want the other release's item deleted: %v", change, f.keys, deletes)
@@ -174,10 +174,10 @@ func TestAWriteThatCannotLocateItsItemBecomesADeletion(t *testing.T) {
 		var f fake
 		x := f.index("a")
 		x.LoaderInfo = usesGetFunc(c.loads)
-		stored, err := write(t, &f, x, Set)
+		stored, err := writeItem(t, &f, x, Set)
 		must(t, err)
 		f.down = errs.ErrUnavailable
-		written, err := write(t, &f, x, c.change)
+		written, err := writeItem(t, &f, x, c.change)
 		if written != "" || !errors.Is(err, f.down) || errors.Is(err, errs.ErrPending) != c.pending || len(f.pending) > 0 != c.pending {
 			t.Errorf("%+v: wrote %q, returned %v and queued %d deletions", c, written, err, len(f.pending))
 		}
@@ -202,10 +202,10 @@ func TestNoReadFindsAnItemWhoseDeletionIsPending(t *testing.T) {
 		for _, flags := range []readthrough.Flags{0, readthrough.BypassRedis} {
 			var f fake
 			x := f.index("a")
-			_, err := write(t, &f, x, Set)
+			_, err := writeItem(t, &f, x, Set)
 			must(t, err)
 			f.down = errs.ErrUnavailable
-			if _, err := write(t, &f, x, deleting); !errors.Is(err, errs.ErrPending) {
+			if _, err := writeItem(t, &f, x, deleting); !errors.Is(err, errs.ErrPending) {
 				t.Fatalf("got %v, want ErrPending", err)
 			}
 			// Redis is back. L1 gets the generations, and then misses the push of a new one.

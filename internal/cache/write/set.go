@@ -1,6 +1,7 @@
 package write
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/deferral"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/erased"
@@ -16,35 +18,75 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// Set writes one item. With Store, it writes the database first.
-func (w *Writer) Set(ctx context.Context, key string, value erased.Value, override time.Duration) (Failures, error) {
-	s, err := w.Encode(key, value, override)
+// Options are the options of one write.
+type Options struct {
+	TTL    time.Duration // overrides the item's TTL
+	HasTTL bool
+}
+
+// Set writes one item. This file has its steps in call order:
+//
+//  1. checkCall refuses an invalid TTL, and a value that a deferred invalidation would erase.
+//  2. Encode checks the key, and makes the bytes and the TTL.
+//  3. evictAndAnnounce evicts the key on this node.
+//  4. With Config.Store, setThrough puts a marker into the key, calls Store, and replaces the marker with the value.
+//     Without it, put sends the value. If either fails, and a loader can restore the item, the key is deleted.
+//  5. evictAndAnnounce announces the key on the bus, and evicts it again. With tracking, Redis tells the other nodes.
+//  6. CallerError turns the Result into the error.
+func (w *Writer) Set(ctx context.Context, key string, value erased.Value, o Options) error {
+	ttl, err := w.checkCall(ctx, o, key)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	// Fail early. Otherwise the marker would replace the item in Redis, although Store cannot succeed.
-	if w.Store != nil && !w.NoRedis && ctx.Err() != nil {
-		return one(background.Cause(ctx)), nil
+	result := w.ApplySet(ctx, key, value, ttl)
+	return w.CallerError("set", result)
+}
+
+// checkCall returns the TTL that overrides the items' own, or why the keys must not be set.
+func (w *Writer) checkCall(ctx context.Context, o Options, keys ...string) (time.Duration, error) {
+	ttl, err := w.TTLOverride(o)
+	return ttl, cmp.Or(err, w.RefuseChanged(ctx, keys...))
+}
+
+// TTLOverride returns the TTL of the options, or 0 if they have none.
+func (w *Writer) TTLOverride(o Options) (time.Duration, error) {
+	if o.HasTTL && (o.TTL < expiry.MinTTL || o.TTL > expiry.MaxTTL) {
+		return 0, fmt.Errorf("nearcache: cache %q: TTL is %v: it %s", w.Keys.Cache, o.TTL,
+			errs.Range(o.TTL, expiry.MinTTL, expiry.MaxTTL))
 	}
-	stored := false
-	failures, err := w.evictAndAnnounce(ctx, []string{key}, func(full []string) Failures {
-		var err error
-		switch {
-		case w.Store != nil:
-			return w.Redis.Supersede(full, func() Failures {
-				stored, err = w.setThrough(ctx, key, value, s)
-				return one(err)
-			})
-		case w.NoRedis || s.TTL == 0:
-			err = w.delete(ctx, full[0])
-		default:
-			return w.Redis.Overwrite(full, func() Failures { return one(w.put(ctx, full[0], s.Setting)) })
+	return o.TTL, nil
+}
+
+// RefuseChanged fails if the scope of ctx would erase a value that is written now, and no loader could restore it.
+func (w *Writer) RefuseChanged(ctx context.Context, keys ...string) error {
+	scope := deferral.Holding(ctx)
+	isRestorable := w.Store != nil && w.LoaderInfo.Configured
+	wouldBeErased := func(key string) bool { return w.IsChanged(scope, key) }
+	if scope == nil || isRestorable || !slices.ContainsFunc(keys, wouldBeErased) {
+		return nil
+	}
+	return fmt.Errorf("nearcache: cache %q: a deferred invalidation of the item would erase this value: "+
+		"write it after DeferInvalidations has returned", w.Keys.Cache)
+}
+
+// ApplySet takes steps 2 to 5 of Set. A nonzero override replaces the item's TTL.
+func (w *Writer) ApplySet(ctx context.Context, key string, value erased.Value, override time.Duration) Result {
+	encoded, err := w.Encode(key, value, override)
+	if err != nil {
+		return Rejected(err)
+	}
+	if w.Store != nil {
+		return w.setThrough(ctx, key, value, &encoded)
+	}
+	return w.evictAndAnnounce(ctx, []string{key}, func(full []string) []error {
+		if w.NoRedis || encoded.TTL == 0 {
+			return one(w.delete(ctx, full[0]))
 		}
-		return one(err)
+		return w.Redis.Overwrite(full, func() []error { return one(w.put(ctx, full[0], encoded.Setting)) })
 	})
-	return w.pendingOnlyIf(stored, failures), err
 }
 
 // Encoded holds the bytes and the TTL that Redis will store for a value, and the inputs of that TTL.
@@ -56,19 +98,19 @@ type Encoded struct {
 	uncommitted bool // Store has written the value in its caller's transaction
 }
 
-// Encode returns what Redis is to hold for a value. A TTL of 0 deletes the key. A nonzero override replaces the item's TTL.
-func (w *Writer) Encode(key string, value erased.Value, override time.Duration) (setting Encoded, err error) {
+// Encode returns what Redis is to hold for a value. A TTL of 0 in the result deletes the key.
+func (w *Writer) Encode(key string, value erased.Value, override time.Duration) (encoded Encoded, err error) {
 	if err := w.Check(key); err != nil {
-		return setting, err
+		return encoded, err
 	}
 	entry, err := w.Expiry.Of(key, value)
 	if err != nil {
-		return setting, err
+		return encoded, err
 	}
-	setting.entry, setting.override = entry, override
-	setting.Data, err = w.Codec.EncodeWritten(key, value)
-	setting.TTL = w.ttl(key, entry, override)
-	return setting, err
+	encoded.entry, encoded.override = entry, override
+	encoded.Data, err = w.Codec.EncodeWritten(key, value)
+	encoded.TTL = w.ttl(key, entry, override)
+	return encoded, err
 }
 
 func (w *Writer) ttl(key string, entry expiry.Entry, override time.Duration) time.Duration {
@@ -77,11 +119,11 @@ func (w *Writer) ttl(key string, entry expiry.Entry, override time.Duration) tim
 	return ttl
 }
 
-// evictAndAnnounce runs the write do, and announces its keys. So that this node reads its own write, it evicts the
-// keys before do and again afterwards: see node.Node.Overwritten.
-func (w *Writer) evictAndAnnounce(ctx context.Context, keys []string, do func(full []string) Failures) (Failures, error) {
+// evictAndAnnounce surrounds every write of a value. do gets the Redis keys, and returns their failures. So that this
+// node reads its own write, the keys are evicted before do and again afterwards: see node.Node.Overwritten.
+func (w *Writer) evictAndAnnounce(ctx context.Context, keys []string, do func(full []string) []error) Result {
 	if !w.Node.Begin() {
-		return nil, errs.ErrClosed
+		return Rejected(errs.ErrClosed)
 	}
 	defer w.Node.End()
 	full := lists.Map(keys, w.Keys.Full)
@@ -89,25 +131,47 @@ func (w *Writer) evictAndAnnounce(ctx context.Context, keys []string, do func(fu
 	defer w.Node.Overwritten(full...)
 	failures := do(full)
 	unannounced := w.Node.Announce(ctx, full) // also after a failure, because Redis may have executed the write
-	return errs.AddPending(failures, len(full), unannounced), nil
+	return Result{Failures: errs.AddPending(failures, len(full), unannounced)}
 }
 
-// setThrough writes to the database and then to Redis. It first puts a marker into the key, so that readers wait
-// meanwhile, as they do for a load. stored means that Store has succeeded.
-func (w *Writer) setThrough(ctx context.Context, key string, value erased.Value, s Encoded) (stored bool, err error) {
+// setThrough writes to the database and then to Redis.
+func (w *Writer) setThrough(ctx context.Context, key string, value erased.Value, encoded *Encoded) Result {
+	// Fail early. Otherwise the marker would replace the item in Redis, although Store cannot succeed.
+	if !w.NoRedis && ctx.Err() != nil {
+		return Failed(background.Cause(ctx))
+	}
+	stored := false
+	result := w.evictAndAnnounce(ctx, []string{key}, func(full []string) []error {
+		return w.Redis.Supersede(full, func() []error {
+			var err error
+			stored, err = w.markAndStore(ctx, key, value, encoded)
+			return one(err)
+		})
+	})
+	if !stored {
+		return result.unfinished()
+	}
+	return result
+}
+
+// markAndStore puts a marker into the key, so that readers wait for Store as they do for a load. stored means that
+// Store has succeeded.
+func (w *Writer) markAndStore(
+	ctx context.Context, key string, value erased.Value, encoded *Encoded,
+) (stored bool, err error) {
 	if w.NoRedis {
 		_, err = w.callStore(ctx, key, value)
 		return err == nil, err
 	}
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))
-	w.Storing(key, s.TTL) // tell the miss predictor that the marker causes an invalidation too
+	w.Storing(key, encoded.TTL) // tell the miss predictor that the marker causes an invalidation too
 	if err := w.Leases.Mark(ctx, w.Keys.Full(key), marker, w.LeaseTTL); err != nil {
 		if !send.NeedsOperator(err) {
 			return false, node.Outage(ctx, err, "the value is not stored, and Config.Store was not called")
 		}
 		marker = "" // go on without a marker: a full Redis must not block writes to the database
 	}
-	return w.storeUnder(ctx, marker, key, value, &s)
+	return w.storeUnder(ctx, marker, key, value, encoded)
 }
 
 // storeUnder calls Store, and then replaces the marker with the value if the key still holds the marker.
@@ -116,7 +180,7 @@ func (w *Writer) setThrough(ctx context.Context, key string, value erased.Value,
 // another writer has overlapped. The two writers may have reached the database in one order and Redis in the other, and
 // only the database knows which was last.
 func (w *Writer) storeUnder(
-	ctx context.Context, marker, key string, value erased.Value, s *Encoded,
+	ctx context.Context, marker, key string, value erased.Value, encoded *Encoded,
 ) (stored bool, err error) {
 	full := w.Keys.Full(key)
 	lasting, cancel := untilDeadline(ctx)
@@ -124,17 +188,17 @@ func (w *Writer) storeUnder(
 	uncommitted, err := w.callStore(ctx, key, value)
 	stored = err == nil
 	if stored {
-		s.uncommitted = uncommitted
-		err = w.encodeSaved(key, value, s)
+		encoded.uncommitted = uncommitted
+		err = w.encodeSaved(key, value, encoded)
 	}
 	if uncommitted && w.LoaderInfo.HasLoader() {
-		s.TTL = min(s.TTL, w.LeaseTTL) // the transaction may roll back, so reload the item soon
+		encoded.TTL = min(encoded.TTL, w.LeaseTTL) // the transaction may roll back, so reload the item soon
 	}
 	if err == nil && marker != "" {
 		replaced, redisErr := false, w.Tombstones.WriteLag(lasting, full)
 		if redisErr == nil {
-			replaced, redisErr = w.Redis.WriteThrough(full, s.Data, s.TTL, func() (bool, error) {
-				return w.Leases.Replace(lasting, full, marker, s.Data, s.TTL)
+			replaced, redisErr = w.Redis.WriteThrough(full, encoded.Data, encoded.TTL, func() (bool, error) {
+				return w.Leases.Replace(lasting, full, marker, encoded.Data, encoded.TTL)
 			})
 		}
 		if replaced {
@@ -147,11 +211,22 @@ func (w *Writer) storeUnder(
 	return stored, errs.Join(err, w.delete(lasting, full))
 }
 
+// untilDeadline returns a context that ignores the cancellation of ctx but keeps its deadline. After the deadline,
+// package l2 finishes the command in the background.
+func untilDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if deadline, ok := ctx.Deadline(); ok {
+		return context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	}
+	return context.WithoutCancel(ctx), func() {}
+}
+
 // callStore is callSource for Store. In a scope it also defers an invalidation, because the transaction may roll back.
 // That needs a loader, which restores the item.
 func (w *Writer) callStore(ctx context.Context, key string, value erased.Value) (uncommitted bool, err error) {
 	deferred := w.LoaderInfo.Configured && w.defers(ctx, key)
-	uncommitted, err = w.callSource(ctx, key, func(ctx context.Context) error { return w.Store(ctx, key, value) })
+	uncommitted, err = w.callSource(ctx, "Config.Store", key, func(ctx context.Context) error {
+		return w.Store(ctx, key, value)
+	})
 	if uncommitted && !deferred {
 		w.warnOfUncommitted(ctx)
 	}
@@ -161,10 +236,10 @@ func (w *Writer) callStore(ctx context.Context, key string, value erased.Value) 
 // callSource calls Store or Remove, and reports whether the function has used a transaction from the caller's context.
 // If the function fails with its context, its write may still commit, so the key is deleted again later.
 func (w *Writer) callSource(
-	ctx context.Context, key string, do func(context.Context) error,
+	ctx context.Context, function, key string, do func(context.Context) error,
 ) (uncommitted bool, err error) {
 	write, began := w.Contexts.NewWrite(ctx), time.Now()
-	err = do(write)
+	err = w.guard(write, function, do)
 	timedOut := time.Since(began) >= w.LoadTimeout || errors.Is(err, context.DeadlineExceeded)
 	if err != nil && (timedOut || send.Expired(ctx)) {
 		w.Redis.ScheduleSecondDeletion([]string{w.Keys.Full(key)}, 0)
@@ -172,27 +247,42 @@ func (w *Writer) callSource(
 	return write.End(), err
 }
 
+// guard calls a function of the user, for at most LoadTimeout. It returns a panic or a runtime.Goexit as an error.
+func (w *Writer) guard(caller context.Context, function string, do func(context.Context) error) (err error) {
+	ctx, cancel := background.WithTimeout(caller, w.LoadTimeout)
+	defer cancel()
+	if ending := usercode.Run(func() { err = w.Errors.Safe(do(ctx)) }); ending != nil {
+		return w.Errors.Panicked(function, ending)
+	}
+	err = background.MaskCause(ctx, err)
+	if send.Expired(caller) {
+		return err
+	}
+	return errs.Timeout{Function: function, Option: "LoadTimeout", Limit: w.LoadTimeout}.Explain(ctx, err)
+}
+
 // encodeSaved encodes a value again after Store, because an ORM writes generated columns into the model that it saves.
-func (w *Writer) encodeSaved(key string, value erased.Value, s *Encoded) error {
+func (w *Writer) encodeSaved(key string, value erased.Value, encoded *Encoded) error {
 	entry, err := w.Expiry.Of(key, value)
 	if err == nil {
-		s.Data, err = w.Codec.EncodeWritten(key, value)
+		encoded.Data, err = w.Codec.EncodeWritten(key, value)
 	}
 	if err != nil {
 		return fmt.Errorf("the source was written, and Redis cannot hold what Config.Store made of the value: %w", err)
 	}
-	if entry != s.entry {
-		s.TTL = w.Expiry.Remote(entry, s.override)
+	if entry != encoded.entry {
+		encoded.TTL = w.Expiry.Remote(entry, encoded.override)
 	}
 	return nil
 }
 
-func (w *Writer) put(ctx context.Context, full string, s l2.Setting) error {
+// put sends a value to Redis, in a cache without Store.
+func (w *Writer) put(ctx context.Context, full string, setting l2.Setting) error {
 	if err := w.Tombstones.WriteLag(ctx, full); err != nil {
 		return w.dropUnwritten(ctx, full, err)
 	}
 	// The callback runs only if the write finishes after its caller has returned.
-	err := w.Redis.Put(ctx, full, s.Data, s.TTL, func(err error) {
+	err := w.Redis.Put(ctx, full, setting.Data, setting.TTL, func(err error) {
 		w.Node.Overwritten(full)
 		switch {
 		case !w.LoaderInfo.Configured: // do not delete: Redis may hold the only copy
@@ -229,35 +319,54 @@ func (w *Writer) dropUnwritten(ctx context.Context, full string, cause error) er
 
 // deleteAfterBreak sends the pending deletions at once if a write has failed only on a broken connection. Redis is
 // probably healthy, and a serverless platform may freeze the process as soon as the call returns.
-func (w *Writer) deleteAfterBreak(ctx context.Context, full []string, failures Failures) {
+func (w *Writer) deleteAfterBreak(ctx context.Context, full []string, failures []error) {
 	if slices.ContainsFunc(failures, send.ConnectionBroke) {
 		w.Redis.TryPending(ctx, full)
 	}
 }
 
-// pendingOnlyIf hides ErrPending in the final result of a Set or Update whose Store has failed or was not called.
-func (w *Writer) pendingOnlyIf(stored bool, failures Failures) Failures {
-	if w.Store == nil || stored {
-		return failures
-	}
-	return errs.Unfinished(failures)
+// A Result is the outcome of a write, before it becomes the caller's error. The zero Result is a success.
+type Result struct {
+	// Rejection is why the call has changed nothing, such as an invalid key or a closed cache.
+	Rejection error
+
+	// Failures has an error or nil for each key of a write that has begun, and may have taken effect. It may be nil if
+	// no key has failed.
+	Failures []error
 }
 
-// Failures has an error or nil for each key of a write. It may be nil if no key failed.
-type Failures = []error
+// Rejected returns the Result of a call that has changed nothing. If err is nil, that is a success.
+func Rejected(err error) Result { return Result{Rejection: err} }
 
-func one(err error) Failures {
+// Failed returns the Result of a write of one key that has begun. If err is nil, that is a success.
+func Failed(err error) Result { return Result{Failures: one(err)} }
+
+// one returns the Failures of a write of one key.
+func one(err error) []error {
 	if err == nil {
 		return nil
 	}
-	return Failures{err}
+	return []error{err}
 }
 
-// untilDeadline returns a context that ignores the cancellation of ctx but keeps its deadline. After the deadline,
-// package l2 finishes the command in the background.
-func untilDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
-	if deadline, ok := ctx.Deadline(); ok {
-		return context.WithDeadline(context.WithoutCancel(ctx), deadline)
+// FirstFailure returns the first of some Failures, or nil. If an invalidation is lost, it does not match ErrPending.
+func FirstFailure(failures []error) error { return cmp.Or(errs.PreferLost(failures)...) }
+
+func (r Result) succeeded() bool { return r.Rejection == nil && r.Failures == nil }
+
+// unfinished hides ErrPending after Store has failed or was not called. That error would tell the caller that the node
+// finishes the write.
+func (r Result) unfinished() Result {
+	r.Failures = errs.Unfinished(r.Failures)
+	return r
+}
+
+// CallerError returns the error of a call with one key. A rejection explains itself, so only a failure gets the names
+// of the cache and the operation.
+func (w *Writer) CallerError(operation string, r Result) error {
+	failure := FirstFailure(r.Failures)
+	if r.Rejection != nil || failure == nil {
+		return w.Errors.Masked(r.Rejection)
 	}
-	return context.WithoutCancel(ctx), func() {}
+	return fmt.Errorf("nearcache: cache %q: %s: %w", w.Keys.Cache, operation, w.Errors.Masked(failure))
 }

@@ -6,24 +6,59 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
-// SetMany writes items without calling Store. It rejects the whole batch if one key or value is invalid.
-func (w *Writer) SetMany(ctx context.Context, keys []string, values []erased.Value, override time.Duration) (Failures, error) {
+// SetMany is Set for several items.
+func (w *Writer) SetMany(ctx context.Context, keys []string, values []erased.Value, o Options) error {
+	ttl, err := w.checkCall(ctx, o, keys...)
+	if err != nil {
+		return err
+	}
+	if w.Store != nil {
+		return w.setEach(ctx, keys, values, o)
+	}
+	result := w.ApplySetMany(ctx, keys, values, ttl)
+	return w.BatchError("set", keys, result)
+}
+
+// setEach calls Set for several items at a time, because Store takes one item. It starts none after ctx has ended.
+func (w *Writer) setEach(ctx context.Context, keys []string, values []erased.Value, o Options) error {
+	failures := make([]error, len(keys))
+	w.Contexts.ForEach(ctx, len(keys), func(i int) {
+		if ctx.Err() != nil {
+			failures[i] = w.CallerError("set", Failed(background.Cause(ctx)))
+			return
+		}
+		failures[i] = w.Errors.Exited() // stays if the codec calls runtime.Goexit, so that Set never returns
+		failures[i] = w.Set(ctx, keys[i], values[i], o)
+	})
+	if slices.ContainsFunc(failures, errs.IsFinal) {
+		failures = errs.Unfinished(failures)
+	}
+	return JoinFailures(w.Errors, keys, failures)
+}
+
+// ApplySetMany writes items without calling Store. It rejects the whole batch if one key or value is invalid.
+func (w *Writer) ApplySetMany(
+	ctx context.Context, keys []string, values []erased.Value, override time.Duration,
+) Result {
 	settings := make([]l2.Setting, len(keys))
 	for i, key := range keys {
-		s, err := w.Encode(key, values[i], override)
+		encoded, err := w.Encode(key, values[i], override)
 		if err != nil {
-			return nil, err
+			return Rejected(err)
 		}
-		settings[i] = s.Setting
+		settings[i] = encoded.Setting
 	}
-	return w.evictAndAnnounce(ctx, keys, func(full []string) Failures {
-		put := func() Failures {
-			return w.Redis.ByShard(full, func(shard l2.Shard) Failures {
+	return w.evictAndAnnounce(ctx, keys, func(full []string) []error {
+		put := func() []error {
+			return w.Redis.ByShard(full, func(shard l2.Shard) []error {
 				if len(shard.Keys) == len(full) { // one server needs no copy
 					return w.putMany(ctx, full, settings)
 				}
@@ -33,7 +68,7 @@ func (w *Writer) SetMany(ctx context.Context, keys []string, values []erased.Val
 		switch {
 		case w.NoRedis:
 			return nil
-		case w.Generations:
+		case w.SetInvalidates:
 			return w.Redis.WriteAndRemember(full, put)
 		}
 		return w.Redis.Overwrite(full, put)
@@ -41,8 +76,8 @@ func (w *Writer) SetMany(ctx context.Context, keys []string, values []erased.Val
 }
 
 // putMany writes the keys of one shard.
-func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setting) Failures {
-	var failures Failures
+func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setting) []error {
+	var failures []error
 	left := ctx.Done() // the write must not touch ctx after its caller has returned
 	hasLeft := func() bool {
 		select {
@@ -74,7 +109,27 @@ func (w *Writer) putMany(ctx context.Context, full []string, settings []l2.Setti
 		return nil
 	}
 	if err := w.Redis.RunDetached(ctx, write, full...); err != nil {
-		return slices.Repeat(Failures{err}, len(full))
+		return slices.Repeat([]error{err}, len(full))
 	}
 	return failures
+}
+
+// BatchError is CallerError for a call with several keys.
+func (w *Writer) BatchError(operation string, keys []string, r Result) error {
+	r.Failures = one(JoinFailures(w.Errors, keys, r.Failures))
+	return w.CallerError(operation, r)
+}
+
+// JoinFailures joins a KeyError for each key that has failed. It returns nil if none has.
+func JoinFailures(public Errors, keys []string, failures []error) error {
+	var failed []readthrough.Failure
+	for i, err := range errs.PreferLost(failures) {
+		if err != nil {
+			failed = append(failed, readthrough.Failure{Key: keys[i], Err: err})
+		}
+	}
+	if len(failed) == 0 {
+		return nil
+	}
+	return public.JoinKeys(failed, 0)
 }

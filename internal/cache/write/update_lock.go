@@ -40,7 +40,7 @@ func (l *fleetLock) renew(ctx context.Context) (held bool, err error) {
 //
 // A dirty lock means that its last holder may have changed the database without deleting the key. The key may then hold
 // an older value that a reader has loaded meanwhile, so lockFleet deletes the key if the cache has a loader.
-func (w *Writer) lockFleet(ctx context.Context, key string, lock *fleetLock) (Failures, error) {
+func (w *Writer) lockFleet(ctx context.Context, key string, lock *fleetLock) Result {
 	acquired := lock.Lock != nil
 	if !acquired {
 		lock.Lock = w.Leases.NewLock(w.Keys.Full(key), w.lockTTL(ctx))
@@ -48,22 +48,23 @@ func (w *Writer) lockFleet(ctx context.Context, key string, lock *fleetLock) (Fa
 	for since := localcache.Now(); !acquired; {
 		var err error
 		if acquired, err = w.awaitLock(ctx, key, lock.Lock, since); err != nil {
-			return nil, err
+			return Rejected(err)
 		}
 	}
 	if lock.Dirty && w.LoaderInfo.HasLoader() {
 		// Only the deletion counts. A failed announcement is queued, and Update reads Redis, so it need not wait.
-		var failures Failures
-		_, err := w.evictAndAnnounce(ctx, []string{key}, func(full []string) Failures {
-			failures = one(w.delete(ctx, full[0]))
-			return failures
+		var deletion []error
+		result := w.evictAndAnnounce(ctx, []string{key}, func(full []string) []error {
+			deletion = one(w.delete(ctx, full[0]))
+			return deletion
 		})
-		if failures != nil || err != nil {
-			return failures, err
+		result.Failures = deletion
+		if !result.succeeded() {
+			return result
 		}
 	}
 	lock.Dirty = false
-	return nil, nil
+	return Result{}
 }
 
 // lockTTL returns how long a lock must last after its renewal: through one round trip, the call of Store, and the time
@@ -90,7 +91,7 @@ func (w *Writer) unlockFleet(ctx context.Context, key string, lock *fleetLock) {
 // for a lock that has not changed: see l2.Lock.Crowded.
 const crowdedPause = 10 * time.Millisecond
 
-// awaitLock tries to acquire the lock. If another update holds it, awaitLock returns when the lock has changed or expired.
+// awaitLock tries to acquire the lock. If another update holds it, it waits until the lock has changed or expired.
 func (w *Writer) awaitLock(
 	ctx context.Context, key string, lock *l2.Lock, since localcache.Instant,
 ) (acquired bool, err error) {

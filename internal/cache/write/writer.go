@@ -1,5 +1,7 @@
 // Package write changes the items of one cache, in Redis and optionally in the database.
 //
+// Start with set.go, which has a Set in call order. Each other call has its own file, and reuses those steps.
+//
 // Two rules hold throughout. A write that Redis may have executed is never retried, because a second attempt might undo
 // another node's later write. If the cache can load the item again, a failed write becomes a deletion. A late deletion
 // only costs a load, while a late value would be stale.
@@ -16,10 +18,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // Redis is the part of l2.Store that a Writer uses.
@@ -66,10 +70,23 @@ type Node interface {
 	Unavailable(cache string, cause error) error
 }
 
+// Errors makes the errors that callers get. The root package implements it, because it declares their types.
+type Errors interface {
+	ForReader(error) error // makes ErrNotFound match Config.NotFound too
+	Masked(error) error    // keeps a failure from matching Config.NotFound
+	Safe(error) error      // replaces a user's error whose methods panic
+
+	Panicked(function string, ending *usercode.Ending) error // returns a PanicError
+	Exited() error                                           // returns the PanicError of runtime.Goexit
+
+	// JoinKeys joins a KeyError for each of one or more failures. unlisted counts further failures.
+	JoinKeys(failures []readthrough.Failure, unlisted int) error
+}
+
 // A Writer writes the items of one cache. Set the exported fields before use.
 //
-// Its methods return two kinds of errors. An error result means that the write was rejected before it changed anything.
-// A Failures result holds the outcome of each key for a write that was attempted.
+// Set, SetMany, Update, Touch, Delete and Invalidate are whole calls, and return the caller's error. The methods named
+// Apply… are their middle parts, and return a Result. A tagged cache calls those, once it knows its items' keys.
 type Writer struct {
 	Keys       keycodec.Space
 	Codec      *valuecodec.Codec
@@ -81,6 +98,7 @@ type Writer struct {
 	Work       *background.Work // the node's
 	Pushes     *node.Pushes
 	LoaderInfo *node.LoaderInfo
+	Errors     Errors
 
 	// Check fails if the cache is closed, or cannot hold the key.
 	Check func(key string) error
@@ -88,6 +106,7 @@ type Writer struct {
 	Read        func(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error)
 	Watch       func(key string) (invalidated <-chan struct{}, release func())
 	TraceParent func(context.Context) string
+	WarnOnce    func(mistake readthrough.Mistake, message string)
 	// Storing is called with the value's TTL before each command that writes the key. inflight.MissPredictor then does
 	// not mistake that command's invalidation for a deletion.
 	Storing func(key string, ttl time.Duration)
@@ -96,8 +115,10 @@ type Writer struct {
 	Defer func(ctx context.Context, keys ...string) bool
 	// DeferredKeys is the target under which Defer records the keys.
 	DeferredKeys deferral.Target
+	// IsChanged reports whether a scope has yet to invalidate an item.
+	IsChanged func(scope *deferral.Scope, key string) bool
 
-	// Store and Remove change the database. They may be nil and must not panic.
+	// Store and Remove change the database. They are the user's functions, and may be nil.
 	Store  func(ctx context.Context, key string, value erased.Value) error
 	Remove func(ctx context.Context, key string) error
 
@@ -106,10 +127,12 @@ type Writer struct {
 
 	NoRedis bool // the client has no Redis, so a write caches nothing and only invalidates
 
-	// Generations means that the values are the generations of tags, so that SetMany is an invalidation.
-	Generations bool
+	// SetInvalidates means that a new value is itself an invalidation, as a tag's new generation is. ApplySetMany then
+	// remembers its keys, so that the node repeats the invalidation after a failover.
+	SetInvalidates bool
 
-	LoadTimeout, LeaseTTL, RemoteTimeout time.Duration
+	LoadPerCall                                     bool
+	LoadTimeout, LeaseTTL, RemoteTimeout, SourceLag time.Duration
 
 	queues          updateQueues
 	warnUncommitted sync.Once
