@@ -2,33 +2,11 @@ package nearcache
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
-	"github.com/go-nearcache/nearcache/internal/lists"
 )
-
-// A WriteOption changes one write.
-type WriteOption interface{ ttl() time.Duration }
-
-type ttlOption time.Duration
-
-func (d ttlOption) ttl() time.Duration { return time.Duration(d) }
-
-// TTL sets the item's TTL in Redis for one write, in place of Config.TTL, Entry and Jitter. It must be from 1 ms to 10
-// years.
-func TTL(d time.Duration) WriteOption { return ttlOption(d) }
-
-// writeOptions merges the options of a write. The last TTL counts.
-func writeOptions(options []WriteOption) write.Options {
-	if len(options) == 0 {
-		return write.Options{}
-	}
-	return write.Options{TTL: options[len(options)-1].ttl(), HasTTL: true}
-}
 
 // Set writes a value to Redis, and with Config.Store to the database first. The TTL is Config.TTL unless an option
 // overrides it. Set invalidates the item on every node, including loads that are running.
@@ -55,10 +33,6 @@ func (c *Cache[V]) Set(ctx context.Context, key string, value V, options ...Writ
 	return c.core.set(ctx, key, erased.Of(&value), writeOptions(options))
 }
 
-func (c *cache) set(ctx context.Context, key string, value erased.Value, o write.Options) error {
-	return c.writes.Set(ctx, key, value, o)
-}
-
 // SetMany is Set for several items, in as few round trips as their size allows. With Config.Store it writes several at
 // a time, and starts no further item after ctx has ended. If some items fail, the error joins a KeyError for each.
 func (c *Cache[V]) SetMany(ctx context.Context, items map[string]V, options ...WriteOption) error {
@@ -66,16 +40,6 @@ func (c *Cache[V]) SetMany(ctx context.Context, items map[string]V, options ...W
 		return nil
 	}
 	return c.core.setMany(ctx, erased.OfMap(items), writeOptions(options))
-}
-
-func (c *cache) setMany(ctx context.Context, items map[string]erased.Value, o write.Options) error {
-	keys, values := split(items)
-	return c.writes.SetMany(ctx, keys, values, o)
-}
-
-func split(items map[string]erased.Value) (keys []string, values []erased.Value) {
-	keys = slices.AppendSeq(make([]string, 0, len(items)), maps.Keys(items))
-	return keys, lists.Map(keys, func(key string) erased.Value { return items[key] })
 }
 
 // Update changes an item by compare-and-set. It calls change with the current value, or with exists false if there is
@@ -119,10 +83,6 @@ func (c *Cache[V]) Update(
 	return erased.As[V](value), err
 }
 
-func (c *cache) update(ctx context.Context, key string, change write.Change, o write.Options) (erased.Value, error) {
-	return c.writes.Update(ctx, key, change, o)
-}
-
 // Touch restarts the TTL of an item in Redis without transferring the value. The TTL is Config.TTL unless an option
 // overrides it. If Redis holds no item, the error is ErrNotFound. Neither a lease nor a not-found marker counts as an
 // item.
@@ -133,33 +93,21 @@ func (c *Cache[V]) Touch(ctx context.Context, key string, options ...WriteOption
 	return c.core.touch(ctx, key, writeOptions(options))
 }
 
-func (c *cache) touch(ctx context.Context, key string, o write.Options) error {
-	return c.writes.Touch(ctx, key, o)
-}
+// A WriteOption changes one write.
+type WriteOption interface{ ttl() time.Duration }
 
-// Delete removes the item from Redis and from every node, and keeps a running load of it from being stored. With
-// Config.Remove it removes the item from the database first. Deleting a missing item is not an error.
-//
-// After Delete returns, with or without an error, no read on this node returns an older value than Redis holds. During
-// an outage, the error matches ErrPending but not ErrUnavailable, and the node deletes the key when Redis is back.
-//
-// After your own database write, call [Cache.Invalidate] instead, which never removes the row. Its rules for the
-// context and for failed writes apply to Delete too. In a transaction, use [DeferInvalidations].
-func (c *Cache[V]) Delete(ctx context.Context, key string) error {
-	return c.core.deleteMany(ctx, []string{key})
-}
+type ttlOption time.Duration
 
-// DeleteMany is Delete for several items, in as few round trips as their size allows. In a cluster only some servers
-// may fail. The error then joins a KeyError for each key that may remain. With Config.Remove, it starts no further item
-// after ctx has ended, and leaves those items alone.
-func (c *Cache[V]) DeleteMany(ctx context.Context, keys []string) error {
-	return c.core.deleteMany(ctx, keys)
-}
+func (d ttlOption) ttl() time.Duration { return time.Duration(d) }
 
-func (c *cache) deleteMany(ctx context.Context, keys []string) error {
-	// Remove may commit by itself, and has its own warning. The inner caches of a Tagged defer nothing.
-	if c.writes.Remove == nil && c.writes.Defer != nil {
-		c.checkScope(ctx)
+// TTL sets the item's TTL in Redis for one write, in place of Config.TTL, Entry and Jitter. It must be from 1 ms to 10
+// years.
+func TTL(d time.Duration) WriteOption { return ttlOption(d) }
+
+// writeOptions merges the options of a write. The last TTL counts.
+func writeOptions(options []WriteOption) write.Options {
+	if len(options) == 0 {
+		return write.Options{}
 	}
-	return c.writes.Delete(ctx, keys)
+	return write.Options{TTL: options[len(options)-1].ttl(), HasTTL: true}
 }

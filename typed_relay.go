@@ -17,51 +17,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
-// SourceStats is the state of the relays that deliver a database's changes through this client: see package source.
-// Apart from Failures, it is zero while no relay runs. A relay reads the state of its database every 2 s by default,
-// and at least every 10 s.
-type SourceStats struct {
-	Relays int `json:"relays"` // running now
-
-	// OldestAge is the age of the oldest change that waited for these relays at the last reading, or 0 if none waited.
-	// It grows while the next reading is overdue.
-	OldestAge time.Duration `json:"oldest_age_ns"`
-
-	Failures uint64 `json:"failures"`        // failed attempts since Open
-	Error    string `json:"error,omitempty"` // why a relay is failing now
-
-	// Unclaimed counts the changes to keys of no known cache, up to 10,000. Those changes are not delivered.
-	Unclaimed int `json:"unclaimed"`
-
-	// Problems are faults of the set-up, such as a watched table that has lost its trigger, or a cache that has lost
-	// its template. Each names its remedy.
-	Problems []string `json:"problems,omitempty"`
-}
-
-// lateChange is how long a change of the database may wait for a relay before Health.Reason reports it.
-const lateChange = 10 * time.Second
-
-// reason returns the most serious problem of the relays, for Health.Reason, or "".
-func (s SourceStats) reason() string {
-	switch {
-	case s.Error != "":
-		return "a relay cannot deliver the database's changes: " + s.Error
-	case len(s.Problems) > 0:
-		return s.Problems[0]
-	case s.OldestAge > lateChange:
-		return fmt.Sprintf("a change of the database has waited %v for delivery", s.OldestAge.Round(time.Second))
-	case s.Unclaimed > 0:
-		return fmt.Sprintf("%d changes of the database name keys that no relay's client caches", s.Unclaimed)
-	}
-	return ""
-}
-
 // A relayClient is the view of a Client for the relays of package source, which turn a database's changes into
 // invalidations. It implements relay.Client and relay.CacheLister.
 type relayClient client
-
-// self lets extension.RelayClientOf find the Client, also inside a user's type that embeds it.
-func (c *Client) self() *Client { return c }
 
 func (c *relayClient) Join() *relay.Member { return c.node.Relays.Join() }
 

@@ -6,10 +6,26 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"reflect"
 
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
+
+// Items are the methods that [NewKeyed] requires. [Cache] and [Tagged] have them.
+//
+// The other methods of Keyed need a cache with every method of Cache, such as a wrapper that embeds a *Cache. Otherwise
+// they fail with [errors.ErrUnsupported]. Name and Bypass then return the zero value, and Events and SetBypass panic.
+// If the cache lacks only GetManyFunc, only that method fails.
+type Items[V any] interface {
+	Get(ctx context.Context, key string, options ...ReadOption) (V, error)
+	GetMany(ctx context.Context, keys []string, options ...ReadOption) (map[string]V, error)
+	Set(ctx context.Context, key string, value V, options ...WriteOption) error
+	Delete(ctx context.Context, key string) error
+	Invalidate(ctx context.Context, keys ...string) error
+}
 
 // keyedCalls implement the methods of a Keyed. Go compiles a generic method in every package that uses its type, but
 // these closures only in the package that calls NewKeyed: see cacheCore.
@@ -251,4 +267,64 @@ func (failing) Name() string                                                { re
 
 func (f failing) Explain(context.Context, string) Explanation {
 	return Explanation{Remote: RemoteExplanation{Err: f.err}}
+}
+
+// Keyed.GetMany returns a map by typed key. The cache's GetMany would build a second map, by text, which adds a third
+// to the time of a batch of hits. So Keyed reads a Cache or a Tagged through its core.
+
+// An ownCache is a Cache or a Tagged. An assertion to those types would compile both for each user of NewKeyed.
+type ownCache[V any] interface {
+	parts() (core cacheCore, clone *func(V) V)
+}
+
+func (c *Cache[V]) parts() (cacheCore, *func(V) V)  { return c.core, c.clone }
+func (t *Tagged[V]) parts() (cacheCore, *func(V) V) { return t.core, t.clone }
+
+// unlessWrapper returns cache if this package declares its type, and otherwise nil. A wrapper that embeds a Cache also
+// has the method of ownCache, but Keyed must call the wrapper's GetMany.
+func unlessWrapper(cache any) any {
+	t := reflect.TypeOf(cache)
+	if t == nil || t.Kind() != reflect.Pointer || t.Elem().PkgPath() != reflect.TypeFor[Client]().PkgPath() {
+		return nil
+	}
+	return cache
+}
+
+// A keyedLoadMany is the loader of Keyed.GetManyFunc. It calls LoadManyKeyed only for a load, because that allocates.
+type keyedLoadMany[K comparable, V any] func(ctx context.Context, keys []K) (map[K]V, error)
+
+func (load keyedLoadMany[K, V]) LoadMany(ctx context.Context, texts []string) (map[string]erased.Value, error) {
+	items, err := LoadManyKeyed(load)(ctx, texts)
+	return erased.OfMap(items), err
+}
+
+// manyByKey is GetManyFunc for typed keys. texts are the encoded keys, and load may be nil.
+func manyByKey[K comparable, V any](
+	ctx context.Context, cache ownCache[V], keys []K, texts []string, load keyedLoadMany[K, V], options []ReadOption,
+) (map[K]V, error) {
+	var loader readthrough.BatchLoader
+	if load != nil {
+		loader = load
+	}
+	core, clone := cache.parts()
+	found, err := readByPosition(ctx, core, texts, loader, options)
+	items := make(map[K]V, found.count)
+	for i, key := range keys {
+		if clone != nil {
+			if _, repeated := items[key]; repeated {
+				continue
+			}
+		}
+		var shared V
+		switch item, exists := found.at(i); {
+		case !exists:
+			continue
+		case item.hit != nil:
+			shared = *erased.After[V](item.hit)
+		default:
+			shared = erased.As[V](item.value)
+		}
+		items[key] = readthrough.CopyForReader(shared, clone)
+	}
+	return items, err
 }

@@ -32,3 +32,31 @@ func LimitTTL[K comparable](ctx context.Context, key K, d time.Duration) {
 	}
 	readthrough.LimitTTL(ctx, text, d)
 }
+
+// Previous returns, inside Config.Load, the item's previous value if this node knows one. That is the value that a
+// refresh replaces (RefreshAhead, StaleWhileRevalidate), or the one that Config.FailSafe remembers. A loader can
+// validate it against the database, by an ETag or a version, and return it again. If there is none, or it has another
+// type, ok is false.
+func Previous[V any](ctx context.Context) (previous V, ok bool) { return readthrough.Previous[V](ctx) }
+
+// LoadFromGetter adapts a function in the shape of groupcache's Getter, which passes its value to a sink, to
+// Config.Load. The second argument makes a sink that stores the value in a byte slice:
+//
+//	Load: nearcache.LoadFromGetter(getter.Get, groupcache.AllocatingByteSliceSink),
+//	Codec: nearcache.Bytes(),
+//
+// The getter's error is returned unchanged. If the getter has its own error for a missing item, set Config.NotFound.
+func LoadFromGetter[Sink any](
+	get func(ctx context.Context, key string, destination Sink) error, sink func(*[]byte) Sink,
+) func(context.Context, string) ([]byte, error) {
+	return func(ctx context.Context, key string) ([]byte, error) {
+		var value []byte
+		if err := get(ctx, key, sink(&value)); err != nil {
+			return nil, err
+		}
+		if value == nil {
+			value = []byte{} // a getter that sets nothing returns an empty value
+		}
+		return value, nil
+	}
+}

@@ -1,0 +1,80 @@
+package nearcache
+
+import (
+	"context"
+)
+
+// Delete removes the item from Redis and from every node, and keeps a running load of it from being stored. With
+// Config.Remove it removes the item from the database first. Deleting a missing item is not an error.
+//
+// After Delete returns, with or without an error, no read on this node returns an older value than Redis holds. During
+// an outage, the error matches ErrPending but not ErrUnavailable, and the node deletes the key when Redis is back.
+//
+// After your own database write, call [Cache.Invalidate] instead, which never removes the row. Its rules for the
+// context and for failed writes apply to Delete too. In a transaction, use [DeferInvalidations].
+func (c *Cache[V]) Delete(ctx context.Context, key string) error {
+	return c.core.deleteMany(ctx, []string{key})
+}
+
+// DeleteMany is Delete for several items, in as few round trips as their size allows. In a cluster only some servers
+// may fail. The error then joins a KeyError for each key that may remain. With Config.Remove, it starts no further item
+// after ctx has ended, and leaves those items alone.
+func (c *Cache[V]) DeleteMany(ctx context.Context, keys []string) error {
+	return c.core.deleteMany(ctx, keys)
+}
+
+// Clear removes all items of the cache from Redis, and so from every node. It deletes every key under the prefix, of
+// any type and any program, such as "user:42:cart" under "user:". It scans each server for the prefix and unlinks the
+// keys in paced batches. It spares the keys of this client's caches with longer prefixes. An item that is written
+// meanwhile may or may not survive. Config.Remove is not called. With RequireBus, all nodes also clear L1.
+//
+// Clear returns nil only if it has covered every key, also while slots move or a primary fails over. It returns how
+// many keys it removed, also with an error. Call it again to continue. During an outage the error matches
+// [ErrUnavailable]. The node does not repeat a failed Clear, unlike [Client.InvalidatePrefix]. Clear fails inside
+// [DeferInvalidations].
+func (c *Cache[V]) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
+	return c.core.clear(ctx, options)
+}
+
+// BulkOptions limit the rate of Warm and Clear, so that these calls do not overload Redis or the database.
+type BulkOptions struct {
+	// KeysPerSecond limits how many keys are read or deleted per second. Default 10,000; up to 10 million.
+	KeysPerSecond int
+
+	// Progress is called after each batch of up to 500 keys, with the number of keys done. It runs on the caller's
+	// goroutine. Default nil.
+	Progress func(done int)
+}
+
+// Forget erases every copy of the items with these Redis keys, prefix included: "user:42" for the item "42" under
+// "user:". Use it for a person who asks to be forgotten. It covers Redis, L1 on all nodes, and their fail-safe values.
+// Running loads and refreshes are not stored. Delete the data in the database first, because the next read loads it
+// again. What [Client.Invalidate] says about keys applies.
+//
+// When Forget returns nil, Redis holds nothing of the items, and no node returns them for longer than its
+// Options.MaxStaleness. Only a node that is cut off from Redis may still return a last good value. Once it reaches
+// Redis again, it checks what was forgotten in the last 30 days before FailSafe returns anything.
+//
+// Forget erases an item of a Tagged cache only if this client has opened that cache. Otherwise it returns nil, and logs
+// a warning if it finds the item's tags in Redis.
+//
+// An error says what may be left, with a KeyError for each of several keys. It is safe to call Forget again.
+//
+// Invalidate and Delete cost less, but leave two things behind. One is the fail-safe values on other nodes, if the
+// cache has no FailSafe on this node. The other is unreachable items of a Tagged cache under earlier generations of
+// their tags, which stay in Redis until they expire. To delete those, Forget scans all keys of each server.
+func (c *Client) Forget(ctx context.Context, keys ...string) error {
+	return c.core.Forget(ctx, keys...)
+}
+
+// Flush empties L1 on this node, for all caches. With Options.Bus it does so on every node. Use Flush when you cannot
+// tell which items changed, for example after an import. After it returns, with or without an error, no read on this
+// node gets a value that was fetched or loaded before.
+//
+// Redis keeps its items. To invalidate those on all nodes, delete them in Redis.
+//
+// The error is ErrClosed, or that of the bus: see [broadcast.Bus.Publish]. Without Redis, or with RequireBus, it also
+// wraps [ErrPending], and this node keeps trying.
+func (c *Client) Flush(ctx context.Context) error { return c.core.Flush(ctx) }
+
+func (c *client) Flush(ctx context.Context) error { return c.node.Flush(ctx) }

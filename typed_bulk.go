@@ -1,0 +1,80 @@
+package nearcache
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/write"
+	"github.com/go-nearcache/nearcache/internal/lists"
+)
+
+func (c *cache) warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
+	pause, err := options.pacer(c.name())
+	if err != nil {
+		return err
+	}
+	const maxListed = 100
+	var listed []readthrough.Failure
+	unlisted := 0
+	failed := func() error { return c.joinFailures(c.withUserKeys(listed), unlisted) }
+	for batch := range lists.Batches(keys, readthrough.MaxBatch) {
+		if err := background.Cause(ctx); err != nil {
+			return errors.Join(failed(), c.member.errors.Masked(err))
+		}
+		for _, failure := range c.reads.Warm(ctx, batch) {
+			switch {
+			case errors.Is(failure.Err, ErrClosed):
+				return errors.Join(failed(), ErrClosed)
+			case len(listed) < maxListed:
+				listed = append(listed, failure)
+			default:
+				unlisted++
+			}
+		}
+		if err := pause(ctx, len(batch), true); err != nil {
+			return errors.Join(failed(), c.member.errors.Masked(err))
+		}
+	}
+	return failed()
+}
+
+func (c *cache) clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
+	p := c.reads
+	pause, err := options.pacer(c.name())
+	if err = cmp.Or(err, p.Lifetime.Err(), refuseScan(ctx, "Clear")); err != nil {
+		return 0, err
+	}
+	if p.Node.NoRedis {
+		return 0, fmt.Errorf("%w: cache %q: Clear needs Redis: use Client.Flush, which empties L1 on all nodes",
+			ErrNoRedis, c.name())
+	}
+	c.checkScope(ctx)
+	removed, err = p.Node.Deleter.Clear(ctx, p.Keys.Prefix, pause)
+	return removed, c.writes.CallerError("clear", write.Failed(err))
+}
+
+// pacer returns a function that reports a batch and, if more follow, waits until the next one is due.
+func (o BulkOptions) pacer(cache string) (func(ctx context.Context, keys int, more bool) error, error) {
+	const defaultRate, maxRate = 10_000, 10_000_000
+	rate := cmp.Or(o.KeysPerSecond, defaultRate)
+	if rate < 0 || rate > maxRate {
+		return nil, fmt.Errorf("nearcache: cache %q: BulkOptions.KeysPerSecond is %d: it must be from 1 to %d",
+			cache, rate, maxRate)
+	}
+	began, done := time.Now(), 0
+	return func(ctx context.Context, keys int, more bool) error {
+		if done += keys; o.Progress != nil {
+			o.Progress(done)
+		}
+		if !more {
+			return nil
+		}
+		return background.Pause(ctx, time.Duration(float64(done)/float64(rate)*float64(time.Second))-time.Since(began))
+	}, nil
+}

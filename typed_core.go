@@ -1,0 +1,52 @@
+package nearcache
+
+import (
+	"context"
+	"iter"
+
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/write"
+	"github.com/go-nearcache/nearcache/internal/erased"
+)
+
+// cacheCore is a Cache or a Tagged without its value type.
+//
+// It keeps the builds of users short. Go compiles the methods of Cache again for each V, in each package that uses
+// it, so those methods only convert values. Go also compiles every generic type that it can reach from a Cache through
+// fields and method signatures, even unexported ones: ristretto, sync.Map and so on. An interface ends that search,
+// as long as its methods name only plain types. Package test/codesize checks both.
+type cacheCore interface {
+	name() string
+	close(ctx context.Context) error
+
+	// get returns L1's record after a hit, and the caller copies the value out of it. After a miss, the record is nil,
+	// and get returns a value or an error.
+	get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error)
+	getItem(ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options) readthrough.Result
+	getMany(
+		ctx context.Context, keys []string, load readthrough.BatchLoader, o readthrough.Options,
+		items readthrough.Collector,
+	) error
+	warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error
+
+	set(ctx context.Context, key string, value erased.Value, o write.Options) error
+	setMany(ctx context.Context, items map[string]erased.Value, o write.Options) error
+	update(ctx context.Context, key string, change write.Change, o write.Options) (erased.Value, error)
+	touch(ctx context.Context, key string, o write.Options) error
+
+	deleteMany(ctx context.Context, keys []string) error
+	invalidate(ctx context.Context, keys []string) error
+	clear(ctx context.Context, options BulkOptions) (removed int64, err error)
+
+	explain(ctx context.Context, key string) Explanation
+	events(ctx context.Context, buffer int) <-chan Event
+	bypass() Bypass
+	setBypass(b Bypass)
+}
+
+// taggedCore is a Tagged without its value type: see cacheCore.
+type taggedCore interface {
+	cacheCore
+	invalidateTags(ctx context.Context, tags []string) error
+	invalidateAll(ctx context.Context) error
+}

@@ -1,0 +1,134 @@
+package nearcache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/deferral"
+	"github.com/go-nearcache/nearcache/internal/cache/write"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/usercode"
+)
+
+// deferredKeys is the deferral.Target for Redis keys. All of a client's caches without tags share it, and so share
+// their round trips.
+type deferredKeys struct{ client *client }
+
+func (d deferredKeys) AppendSlots(slots []deferral.Slot, full string) []deferral.Slot {
+	for entry := range d.client.node.Caches.Holders(full) {
+		if m, ok := entry.Member.(*member); ok {
+			slots = append(slots, deferral.SlotOfKey(m.View.Key(full[len(entry.Prefix):])))
+		}
+	}
+	return slots
+}
+
+func (d deferredKeys) MaySendTwice(full string) bool {
+	_, ok := d.client.node.Remote.Caches.Repeatable(full)
+	return ok
+}
+
+func (d deferredKeys) Deliver(ctx context.Context, keys []string, repeat bool) error {
+	remote := d.client.node.Remote
+	return d.client.deliverDeferred(func() error {
+		if repeat {
+			remote.ScheduleSecondDeletion(keys, 0)
+		}
+		return write.FirstFailure(remote.Delete(ctx, keys, 0))
+	})
+}
+
+// deliverDeferred calls send unless the client is closed. It logs a failure that the node does not make up for, because
+// no caller gets the error.
+func (c *client) deliverDeferred(send func() error) error {
+	err := ErrClosed
+	if c.node.Begin() {
+		defer c.node.End()
+		err = send()
+	}
+	if errs.IsFinal(err) && c.deferredLossLog.Allow(time.Second) {
+		c.node.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelError,
+			"nearcache: an invalidation of DeferInvalidations is lost, so an old value may stay until its TTL ends",
+			slog.String("reason", reasonOfLoss(err)))
+	}
+	return err
+}
+
+// reasonOfLoss describes an error without its text, which may contain a key.
+func reasonOfLoss(err error) string {
+	switch {
+	case errors.Is(err, errs.ErrLost):
+		return "too many invalidations are pending"
+	case errors.Is(err, ErrClosed):
+		return "the client or the cache is closed"
+	case errors.Is(err, ErrInvalidKey):
+		return "a key names no valid item of its Tagged cache"
+	}
+	return "Redis or the bus has failed"
+}
+
+// deferKeys records valid keys of a cache without tags, and reports whether ctx has an open scope.
+func (c *cache) deferKeys(ctx context.Context, keys ...string) bool {
+	if deferral.Of(ctx) == nil {
+		return false
+	}
+	return deferral.Record(ctx, deferredKeys{c.client}, lists.Map(keys, c.reads.Keys.Full)...)
+}
+
+// deferKeys is cache.deferKeys for Redis keys, which may also name items of Tagged caches. It records nothing if the
+// call must fail.
+func (c *client) deferKeys(ctx context.Context, keys []string) bool {
+	if deferral.Of(ctx) == nil || checkRedisKeys(keys) != nil || c.node.Closed() {
+		return false
+	}
+	recorded := deferral.Record(ctx, deferredKeys{c}, keys...)
+	for _, t := range c.taggedCaches() {
+		if items, _ := itemsOf(t, keys); recorded && len(items) > 0 {
+			recorded = deferral.Record(ctx, deferredItems{t}, items...) // the scope may have ended meanwhile
+		}
+	}
+	return recorded
+}
+
+// A changeCheck reports whether a scope has changed an item, which means that it has yet to invalidate that item. The
+// scope may be nil.
+type changeCheck func(scope *deferral.Scope, key string) bool
+
+// isChanged is the changeCheck of a cache without tags.
+func (c *cache) isChanged(scope *deferral.Scope, key string) bool {
+	if scope == nil || !deferral.SlotOfKey(c.reads.View.Key(key)).Marked() {
+		return false
+	}
+	return scope.Has(deferredKeys{c.client}, c.reads.Keys.Full(key))
+}
+
+// splitChanged separates the keys of a batch that the scope has changed. It allocates nothing if there are none.
+func splitChanged(scope *deferral.Scope, isChanged changeCheck, keys []string) (unchanged, changed []string) {
+	first := slices.IndexFunc(keys, func(key string) bool { return isChanged(scope, key) })
+	if first < 0 {
+		return keys, nil
+	}
+	unchanged = slices.Clone(keys[:first])
+	for _, key := range keys[first:] {
+		if isChanged(scope, key) {
+			changed = append(changed, key)
+		} else {
+			unchanged = append(unchanged, key)
+		}
+	}
+	return unchanged, changed
+}
+
+// refuseScan fails in an open scope. A scan at once would precede the commit, and a deferred scan would follow every
+// rollback.
+func refuseScan(ctx context.Context, call string) error {
+	if !deferral.Of(ctx).IsOpen() {
+		return nil
+	}
+	return fmt.Errorf("nearcache: %s cannot be deferred: call it after DeferInvalidations has returned", call)
+}

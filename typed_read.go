@@ -1,0 +1,87 @@
+package nearcache
+
+import (
+	"context"
+
+	"github.com/go-nearcache/nearcache/internal/cache/deferral"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// get is the hit path. It must not allocate or block: measure changes with "make bench".
+func (c *cache) get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error) {
+	p := c.reads
+	hash, now := p.View.Key(key), localcache.Now()
+	if deferral.Any() && deferral.SlotOfKey(hash).Marked() && c.isChanged(deferral.Of(ctx), key) {
+		answer := p.GetChanged(ctx, key, o, nil)
+		return nil, answer.Value, answer.Err
+	}
+	q, isDefault := p.DefaultQuery(o, now)
+	if !isDefault {
+		q = p.QueryAt(ctx, o, now)
+	}
+	found, result := p.View.Get(hash, q.Began, q.NotBefore)
+	if readthrough.IsHit(found, result) {
+		if p.NeedsHooks(q, found) {
+			p.AfterHit(ctx, readthrough.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q)
+		}
+		return found, erased.Value{}, nil
+	}
+	answer := p.Get(ctx, readthrough.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q, nil)
+	return nil, answer.Value, answer.Err
+}
+
+// getItem reads one item. load is the loader of GetFunc, or nil.
+func (c *cache) getItem(
+	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
+) readthrough.Result {
+	if load != nil && o.MayLoad() {
+		c.member.entry.LoaderInfo.NoteGetFunc()
+	}
+	p := c.reads
+	hash := p.View.Key(key)
+	if deferral.Any() && deferral.SlotOfKey(hash).Marked() && c.isChanged(deferral.Of(ctx), key) {
+		return p.GetChanged(ctx, key, o, load)
+	}
+	q := p.Query(ctx, o)
+	found, result := p.View.Get(hash, q.Began, q.NotBefore)
+	if readthrough.IsHit(found, result) && !p.NeedsHooks(q, found) { // Pipeline.Get would add a third to this hit
+		return readthrough.Result{Value: p.Values.Of(found), Source: readthrough.FromL1}
+	}
+	return p.Get(ctx, readthrough.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q, load)
+}
+
+// getMany reads a batch. load is the loader of GetManyFunc, or nil.
+func (c *cache) getMany(
+	ctx context.Context, keys []string, load readthrough.BatchLoader, o readthrough.Options,
+	items readthrough.Collector,
+) error {
+	if load != nil && o.MayLoad() {
+		c.member.entry.LoaderInfo.NoteGetFunc()
+	}
+	var failures []readthrough.Failure
+	if scope := deferral.Holding(ctx); scope != nil {
+		var changed []string
+		keys, changed = splitChanged(scope, c.isChanged, keys)
+		failures = c.reads.GetManyChanged(ctx, changed, load, o, items)
+	}
+	report := c.reads.GetMany(ctx, keys, load, o, items)
+	return c.joinFailures(c.withUserKeys(append(failures, report.Failures...)), 0)
+}
+
+// withUserKeys removes from each key what the user has not passed: see keycodec.Space.Hidden. It changes the slice.
+func (c *cache) withUserKeys(failures []readthrough.Failure) []readthrough.Failure {
+	for i := range failures {
+		failures[i].Key = c.reads.Keys.User(failures[i].Key)
+	}
+	return failures
+}
+
+// joinFailures returns the error of a batch, or nil if no key has failed. unlisted counts further failures.
+func (c *cache) joinFailures(failures []readthrough.Failure, unlisted int) error {
+	if len(failures) == 0 {
+		return nil
+	}
+	return c.member.errors.JoinKeys(failures, unlisted)
+}

@@ -1,0 +1,176 @@
+package nearcache
+
+import (
+	"context"
+	"errors"
+	"iter"
+
+	"github.com/go-nearcache/nearcache/internal/cache/deferral"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/tags"
+	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
+)
+
+func (t *tagged) get(
+	ctx context.Context, key string, o readthrough.Options,
+) (*readthrough.Record, erased.Value, error) {
+	hit, answer := t.read(ctx, key, nil, o)
+	return hit, answer.Value, answer.Err
+}
+
+func (t *tagged) getItem(
+	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
+) readthrough.Result {
+	// Record that the cache has a loader, for Health.Serving. Do it first, because read returns early if the tags
+	// cannot be read.
+	if load != nil && o.MayLoad() {
+		t.items.member.entry.LoaderInfo.NoteGetFunc()
+	}
+	hit, answer := t.read(ctx, key, load, o)
+	if hit != nil {
+		answer.Value, answer.Source = t.items.reads.Values.Of(hit), readthrough.FromL1
+	}
+	return answer
+}
+
+// read looks up the generations of the item's tags, and then the item. It returns L1's record after a hit, or else the
+// result of the full read path. A hit must not allocate.
+func (t *tagged) read(
+	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
+) (hit *readthrough.Record, answer readthrough.Result) {
+	p, reader := t.items.reads, t.reader(o, load != nil)
+	var place tags.Place
+	if err := t.index.LocateItem(ctx, key, reader, &place); err != nil {
+		if errors.Is(err, tags.ErrChanged) {
+			return nil, p.GetChanged(ctx, tags.Generation{}.Locate(key), o, load)
+		}
+		t.noteUnlocated(o)
+		return nil, readthrough.Result{Err: err}
+	}
+	if place.KnownMiss {
+		reader.Options.Flags |= readthrough.KnownMiss
+	}
+	hash := p.HashJoined(place.Head[:], key)
+	q, isDefault := p.DefaultQuery(reader.Options, place.At)
+	if !isDefault {
+		q = p.QueryAt(ctx, reader.Options, place.At)
+	}
+	found, result := p.View.Get(hash, q.Began, q.NotBefore)
+	if readthrough.IsHit(found, result) && !p.NeedsHooks(q, found) {
+		hit = found
+		if t.index.InOutage() {
+			t.index.Answered(place.Location(key))
+		}
+	} else {
+		l := readthrough.Lookup{Key: place.Location(key), Hash: hash, Found: found, Result: result}
+		answer = p.Get(ctx, l, q, load)
+		if q.Stores() && errs.Failure(answer.Err) == nil {
+			t.index.Answered(l.Key)
+		}
+	}
+	tag := place.Stale
+	tagIsStaler := tag.Reason != nil && tag.Age >= answer.Age
+	if tagIsStaler && errs.Failure(answer.Err) == nil {
+		answer.Stale, answer.Age, answer.Reason = true, tag.Age, tag.Reason
+	}
+	return hit, answer
+}
+
+// reader returns the options with which the index reads the tags of an item. It copies the cache's BypassRedis into the
+// options, so that the bypass lasts for the whole read. Otherwise a read could skip its item's pending deletion during
+// the bypass, and then fetch the deleted value after the bypass has ended.
+func (t *tagged) reader(o readthrough.Options, hasLoader bool) tags.Reader {
+	o.Flags |= t.items.reads.Flags() & readthrough.BypassRedis
+	return tags.Reader{Options: o, Loads: hasLoader || t.items.reads.Reloads() || !o.MayLoad(), StopsAtChanged: true}
+}
+
+// noteUnlocated records, for Health.Serving, a read that has failed before it reached the item.
+func (t *tagged) noteUnlocated(o readthrough.Options) {
+	if o.MayLoad() {
+		t.items.member.entry.LoaderInfo.NoteRead()
+	}
+}
+
+// noteTagMiss gets the name of each tag whose generation L1 lacks. If items really have a tag such as "tenant:*", it
+// turns off the warning of invalidateTags.
+func (t *tagged) noteTagMiss(name string, _ error) {
+	if keycodec.LooksLikePattern(name) && !tags.IsBuiltIn(name) {
+		t.items.reads.Excuse(readthrough.PatternTag)
+	}
+}
+
+func (t *tagged) getMany(
+	ctx context.Context, keys []string, load readthrough.BatchLoader, o readthrough.Options,
+	items readthrough.Collector,
+) error {
+	if load != nil && o.MayLoad() {
+		t.items.member.entry.LoaderInfo.NoteGetFunc()
+	}
+	var ofChanged []readthrough.Failure
+	if scope := deferral.Holding(ctx); scope != nil {
+		var changed []string
+		keys, changed = splitChanged(scope, t.isChanged, keys)
+		changed = lists.Map(changed, tags.Generation{}.Locate)
+		ofChanged = t.items.reads.GetManyChanged(ctx, changed, load, o, byUserKey{items})
+	}
+	reader := t.reader(o, load != nil)
+	locations, failures, knownMiss := t.index.LocateMany(ctx, keys, reader)
+	if knownMiss {
+		reader.Options.Flags |= readthrough.KnownMiss
+	}
+	located := locations[:0]
+	var unlocated []readthrough.Failure
+	for i, err := range failures {
+		if err == nil {
+			located = append(located, locations[i])
+		} else {
+			unlocated = append(unlocated, readthrough.Failure{Key: keys[i], Err: err})
+			t.noteUnlocated(o)
+		}
+	}
+	report := t.items.reads.GetMany(ctx, located, load, reader.Options, byUserKey{items})
+	if t.items.reads.Query(ctx, reader.Options).Stores() {
+		t.noteAnswers(located, report.Failures)
+	}
+	ofItems := t.items.withUserKeys(append(ofChanged, report.Failures...))
+	return t.items.joinFailures(append(unlocated, ofItems...), 0)
+}
+
+// noteAnswers passes the locations of a batch that have not failed to tags.Index.Answered.
+func (t *tagged) noteAnswers(locations []string, failures []readthrough.Failure) {
+	var failed map[string]bool
+	for _, failure := range failures {
+		lists.Put(&failed, failure.Key, true)
+	}
+	for _, location := range locations {
+		if !failed[location] {
+			t.index.Answered(location)
+		}
+	}
+}
+
+// byUserKey collects items under the user's keys instead of their locations.
+type byUserKey struct{ items readthrough.Collector }
+
+func (b byUserKey) Collect(location string, hit *readthrough.Record, value erased.Value) {
+	b.items.Collect(tags.KeyOf(location), hit, value)
+}
+
+func (t *tagged) warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
+	var failed error
+	err := t.items.warm(ctx, func(yield func(string) bool) {
+		for batch := range lists.Batches(keys, readthrough.MaxBatch) {
+			reader := tags.Reader{Options: readthrough.Options{Flags: readthrough.Warming}}
+			locations, failures, _ := t.index.LocateMany(ctx, batch, reader)
+			for i, location := range locations {
+				if failed = failures[i]; failed != nil || !yield(location) {
+					return
+				}
+			}
+		}
+	}, options)
+	return errs.Join(err, failed)
+}

@@ -1,0 +1,113 @@
+package nearcache
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/tags"
+	"github.com/go-nearcache/nearcache/internal/cache/write"
+	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/lists"
+)
+
+func (t *tagged) set(ctx context.Context, key string, value erased.Value, o write.Options) error {
+	setOne := func(ctx context.Context, locations []string, values []erased.Value, ttl time.Duration) write.Result {
+		return t.items.writes.ApplySet(ctx, locations[0], values[0], ttl)
+	}
+	result := t.locateAndSet(ctx, []string{key}, []erased.Value{value}, o, setOne)
+	return t.items.writes.CallerError("set", result)
+}
+
+func (t *tagged) setMany(ctx context.Context, items map[string]erased.Value, o write.Options) error {
+	keys, values := split(items)
+	result := t.locateAndSet(ctx, keys, values, o, t.items.writes.ApplySetMany)
+	return t.items.writes.BatchError("set", keys, result)
+}
+
+// A setFunc writes values at their items' locations. A nonzero ttl overrides the items' own.
+type setFunc func(ctx context.Context, locations []string, values []erased.Value, ttl time.Duration) write.Result
+
+// locateAndSet finds the current locations of items, and passes them to set. Without Redis, a write caches nothing, so
+// it only checks the values and invalidates the items.
+func (t *tagged) locateAndSet(
+	ctx context.Context, keys []string, values []erased.Value, o write.Options, set setFunc,
+) write.Result {
+	ttl, err := t.beforeWrite(o, keys...)
+	if err = cmp.Or(err, t.items.writes.RefuseChanged(ctx, keys...)); err != nil {
+		return write.Rejected(err)
+	}
+	if t.index.Redis == nil {
+		for i, key := range keys {
+			if _, err := t.items.writes.Encode(tags.Generation{}.Locate(key), values[i], ttl); err != nil {
+				return write.Rejected(err)
+			}
+		}
+		return write.Rejected(t.index.InvalidateItems(ctx, keys))
+	}
+	ttls := make([]time.Duration, len(keys))
+	for i, key := range keys {
+		ttls[i] = t.maxTTL(tags.Generation{}.Locate(key), values[i], ttl)
+	}
+	return t.index.Write(ctx, tags.Set, keys, ttls, func(locations []string, indexes []int) write.Result {
+		return set(ctx, locations, lists.Pick(values, indexes), ttl)
+	})
+}
+
+// beforeWrite returns the TTL override of the options, or why nothing can be written.
+func (t *tagged) beforeWrite(o write.Options, keys ...string) (time.Duration, error) {
+	t.items.member.noteWrite(keys...)
+	ttl, err := t.items.writes.TTLOverride(o)
+	return ttl, cmp.Or(err, t.items.reads.Lifetime.Err())
+}
+
+func (t *tagged) maxTTL(location string, value erased.Value, override time.Duration) time.Duration {
+	entry, _ := t.items.reads.Expiry.Of(location, value) // the write that follows reports the same error
+	return t.items.reads.Expiry.MaxRemote(entry, override)
+}
+
+func (t *tagged) update(
+	ctx context.Context, key string, change write.Change, o write.Options,
+) (value erased.Value, err error) {
+	ttl, err := t.beforeWrite(o, key)
+	if err = cmp.Or(err, t.items.writes.RefuseUpdate(), t.items.writes.RefuseChanged(ctx, key)); err != nil {
+		return value, err
+	}
+	if t.index.Redis == nil {
+		return t.items.update(ctx, key, change, write.Options{}) // fails, because the call needs Redis
+	}
+	registered := t.items.reads.Expiry.MaxRemote(expiry.Entry{}, ttl)
+	update := func(locations []string, _ []int) (result write.Result) {
+		changeAndRegister := func(current erased.Value, exists bool) (erased.Value, error) {
+			next, err := change(current, exists)
+			if err != nil {
+				return next, err
+			}
+			if longer := t.maxTTL(locations[0], next, ttl); longer > registered {
+				err = t.index.Register(ctx, locations, []time.Duration{longer})
+			}
+			return next, err
+		}
+		value, result = t.items.writes.ApplyUpdate(ctx, locations[0], changeAndRegister, ttl)
+		return result
+	}
+	result := t.index.Write(ctx, tags.Update, []string{key}, []time.Duration{registered}, update)
+	return value, t.items.writes.CallerError("update", result)
+}
+
+func (t *tagged) touch(ctx context.Context, key string, o write.Options) error {
+	ttl, err := t.beforeWrite(o, key)
+	if err != nil {
+		return err
+	}
+	if t.index.Redis == nil {
+		return t.items.touch(ctx, key, write.Options{}) // fails, because the call needs Redis
+	}
+	ttls := []time.Duration{t.items.reads.Expiry.MaxRemote(expiry.Entry{}, ttl)}
+	touch := func(locations []string, _ []int) write.Result {
+		return t.items.writes.ApplyTouch(ctx, locations[0], ttl)
+	}
+	result := t.index.Write(ctx, tags.Touch, []string{key}, ttls, touch)
+	return t.items.writes.TouchError(result)
+}
