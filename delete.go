@@ -13,14 +13,14 @@ import (
 // After your own database write, call [Cache.Invalidate] instead, which never removes the row. Its rules for the
 // context and for failed writes apply to Delete too. In a transaction, use [DeferInvalidations].
 func (c *Cache[V]) Delete(ctx context.Context, key string) error {
-	return c.core.deleteMany(ctx, []string{key})
+	return c.core.DeleteMany(ctx, []string{key})
 }
 
 // DeleteMany is Delete for several items, in as few round trips as their size allows. In a cluster only some servers
 // may fail. The error then joins a KeyError for each key that may remain. With Config.Remove, it starts no further item
 // after ctx has ended, and leaves those items alone.
 func (c *Cache[V]) DeleteMany(ctx context.Context, keys []string) error {
-	return c.core.deleteMany(ctx, keys)
+	return c.core.DeleteMany(ctx, keys)
 }
 
 // Clear removes all items of the cache from Redis, and so from every node. It deletes every key under the prefix, of
@@ -33,7 +33,7 @@ func (c *Cache[V]) DeleteMany(ctx context.Context, keys []string) error {
 // [ErrUnavailable]. The node does not repeat a failed Clear, unlike [Client.InvalidatePrefix]. Clear fails inside
 // [DeferInvalidations].
 func (c *Cache[V]) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
-	return c.core.clear(ctx, options)
+	return c.core.Clear(ctx, options)
 }
 
 // BulkOptions limit the rate of Warm and Clear, so that these calls do not overload Redis or the database.

@@ -90,11 +90,11 @@ type RemoteExplanation struct {
 	Err      error         // why Redis did not answer
 }
 
-func (c *cache) explain(ctx context.Context, key string) Explanation {
+func (c *typedCache) explain(ctx context.Context, key string) Explanation {
 	return c.member.explain(ctx, key)
 }
 
-func (t *tagged) explain(ctx context.Context, key string) Explanation {
+func (t *typedTagged) explain(ctx context.Context, key string) Explanation {
 	location, err := t.index.Locate(ctx, key, tags.Reader{Options: readthrough.Options{Flags: readthrough.NoStore}})
 	if err != nil {
 		return Explanation{Key: key, Remote: RemoteExplanation{Err: err}}

@@ -28,7 +28,7 @@ type Items[V any] interface {
 }
 
 // keyedCalls implement the methods of a Keyed. Go compiles a generic method in every package that uses its type, but
-// these closures only in the package that calls NewKeyed: see cacheCore.
+// these closures only in the package that calls NewKeyed: see typedCore.
 type keyedCalls[K comparable, V any] struct {
 	get         func(context.Context, K, []ReadOption) (V, error)
 	getFunc     func(context.Context, K, func(context.Context, K) (V, error), []ReadOption) (V, error)
@@ -46,8 +46,8 @@ type keyedCalls[K comparable, V any] struct {
 	invalidate func(context.Context, []K) error
 }
 
-// typedMethods are the methods of Cache that Items lacks, and that name the value type.
-type typedMethods[V any] interface {
+// valueMethods are the methods of Cache that Items lacks, and that name the value type.
+type valueMethods[V any] interface {
 	GetFunc(context.Context, string, func(context.Context, string) (V, error), ...ReadOption) (V, error)
 	GetItem(context.Context, string, ...ReadOption) (Item[V], error)
 	GetItemFunc(context.Context, string, func(context.Context, string) (V, error), ...ReadOption) (Item[V], error)
@@ -55,7 +55,7 @@ type typedMethods[V any] interface {
 	Update(context.Context, string, func(V, bool) (V, error), ...WriteOption) (V, error)
 }
 
-// getManyFuncMethod is not part of typedMethods, so that a wrapper without this method keeps the others of Keyed.
+// getManyFuncMethod is not part of valueMethods, so that a wrapper without this method keeps the others of Keyed.
 type getManyFuncMethod[V any] interface {
 	GetManyFunc(
 		context.Context, []string, func(context.Context, []string) (map[string]V, error), ...ReadOption,
@@ -139,8 +139,8 @@ func bindItems[K comparable, V any](c *keyedCalls[K, V], cache Items[V]) {
 // bindOthers sets the remaining calls, and returns the methods for wholeCache. All fail unless the cache has every
 // method of Cache.
 func bindOthers[K comparable, V any](c *keyedCalls[K, V], cache Items[V]) untypedMethods {
-	typed, hasTyped := cache.(typedMethods[V])
-	untyped, unsupported := untypedMethodsOf(cache, hasTyped)
+	valued, hasValueMethods := cache.(valueMethods[V])
+	untyped, unsupported := untypedMethodsOf(cache, hasValueMethods)
 	format := func(key K) (string, error) {
 		if unsupported != nil {
 			return "", unsupported
@@ -160,14 +160,14 @@ func bindOthers[K comparable, V any](c *keyedCalls[K, V], cache Items[V]) untype
 		if err != nil {
 			return value, err
 		}
-		return typed.GetFunc(ctx, text, adapt(load), options...)
+		return valued.GetFunc(ctx, text, adapt(load), options...)
 	}
 	c.getItem = func(ctx context.Context, key K, options []ReadOption) (item Item[V], err error) {
 		text, err := format(key)
 		if err != nil {
 			return item, err
 		}
-		return typed.GetItem(ctx, text, options...)
+		return valued.GetItem(ctx, text, options...)
 	}
 	c.getItemFunc = func(
 		ctx context.Context, key K, load func(context.Context, K) (V, error), options []ReadOption,
@@ -176,7 +176,7 @@ func bindOthers[K comparable, V any](c *keyedCalls[K, V], cache Items[V]) untype
 		if err != nil {
 			return item, err
 		}
-		return typed.GetItemFunc(ctx, text, adapt(load), options...)
+		return valued.GetItemFunc(ctx, text, adapt(load), options...)
 	}
 	c.setMany = func(ctx context.Context, items map[K]V, options []WriteOption) error {
 		if unsupported != nil {
@@ -190,7 +190,7 @@ func bindOthers[K comparable, V any](c *keyedCalls[K, V], cache Items[V]) untype
 			}
 			byText[text] = value
 		}
-		return typed.SetMany(ctx, byText, options...)
+		return valued.SetMany(ctx, byText, options...)
 	}
 	c.update = func(
 		ctx context.Context, key K, change func(V, bool) (V, error), options []WriteOption,
@@ -199,7 +199,7 @@ func bindOthers[K comparable, V any](c *keyedCalls[K, V], cache Items[V]) untype
 		if err != nil {
 			return value, err
 		}
-		return typed.Update(ctx, text, change, options...)
+		return valued.Update(ctx, text, change, options...)
 	}
 	c.deleteMany = func(ctx context.Context, keys []K) error {
 		texts, err := keycodec.FormatAll(keys)
@@ -229,10 +229,10 @@ func warmEncoded(ctx context.Context, cache untypedMethods, options BulkOptions,
 	return errs.Join(err, invalid)
 }
 
-// untypedMethodsOf returns the untypedMethods of a cache. If the cache lacks one of them, or its typedMethods, it
+// untypedMethodsOf returns the untypedMethods of a cache. If the cache lacks one of them, or its valueMethods, it
 // returns an error, and methods that fail with that error.
-func untypedMethodsOf(cache any, hasTyped bool) (untypedMethods, error) {
-	if untyped, ok := cache.(untypedMethods); ok && hasTyped {
+func untypedMethodsOf(cache any, hasValueMethods bool) (untypedMethods, error) {
+	if untyped, ok := cache.(untypedMethods); ok && hasValueMethods {
 		return untyped, nil
 	}
 	err := lacksMethods(cache)
@@ -274,11 +274,11 @@ func (f failing) Explain(context.Context, string) Explanation {
 
 // An ownCache is a Cache or a Tagged. An assertion to those types would compile both for each user of NewKeyed.
 type ownCache[V any] interface {
-	parts() (core cacheCore, clone *func(V) V)
+	parts() (core typedCore, clone *func(V) V)
 }
 
-func (c *Cache[V]) parts() (cacheCore, *func(V) V)  { return c.core, c.clone }
-func (t *Tagged[V]) parts() (cacheCore, *func(V) V) { return t.core, t.clone }
+func (c *Cache[V]) parts() (typedCore, *func(V) V)  { return c.core, c.clone }
+func (t *Tagged[V]) parts() (typedCore, *func(V) V) { return t.core, t.clone }
 
 // unlessWrapper returns cache if this package declares its type, and otherwise nil. A wrapper that embeds a Cache also
 // has the method of ownCache, but Keyed must call the wrapper's GetMany.
@@ -307,8 +307,8 @@ func manyByKey[K comparable, V any](
 		loader = load
 	}
 	core, clone := cache.parts()
-	found, err := readByPosition(ctx, core, texts, loader, options)
-	items := make(map[K]V, found.count)
+	found, err := typedReadByPosition(ctx, core, texts, loader, options)
+	items := make(map[K]V, found.Count)
 	for i, key := range keys {
 		if clone != nil {
 			if _, repeated := items[key]; repeated {
@@ -316,13 +316,13 @@ func manyByKey[K comparable, V any](
 			}
 		}
 		var shared V
-		switch item, exists := found.at(i); {
+		switch item, exists := found.At(i); {
 		case !exists:
 			continue
-		case item.hit != nil:
-			shared = *erased.After[V](item.hit)
+		case item.Hit != nil:
+			shared = *erased.After[V](item.Hit)
 		default:
-			shared = erased.As[V](item.value)
+			shared = erased.As[V](item.Value)
 		}
 		items[key] = readthrough.CopyForReader(shared, clone)
 	}

@@ -30,7 +30,7 @@ import (
 // returned as a PanicError. Store may change the value, so Set encodes it again. If that fails, the database has been
 // written, and the key is deleted.
 func (c *Cache[V]) Set(ctx context.Context, key string, value V, options ...WriteOption) error {
-	return c.core.set(ctx, key, erased.Of(&value), writeOptions(options))
+	return c.core.Set(ctx, key, erased.Of(&value), writeOptions(options))
 }
 
 // SetMany is Set for several items, in as few round trips as their size allows. With Config.Store it writes several at
@@ -39,7 +39,7 @@ func (c *Cache[V]) SetMany(ctx context.Context, items map[string]V, options ...W
 	if len(items) == 0 {
 		return nil
 	}
-	return c.core.setMany(ctx, erased.OfMap(items), writeOptions(options))
+	return c.core.SetMany(ctx, erased.OfMap(items), writeOptions(options))
 }
 
 // Update changes an item by compare-and-set. It calls change with the current value, or with exists false if there is
@@ -79,7 +79,7 @@ func (c *Cache[V]) SetMany(ctx context.Context, items map[string]V, options ...W
 func (c *Cache[V]) Update(
 	ctx context.Context, key string, change func(current V, exists bool) (V, error), options ...WriteOption,
 ) (V, error) {
-	value, err := c.core.update(ctx, key, eraseChange(change), writeOptions(options))
+	value, err := c.core.Update(ctx, key, typedChangeOf(change), writeOptions(options))
 	return erased.As[V](value), err
 }
 
@@ -90,7 +90,7 @@ func (c *Cache[V]) Update(
 // Touch neither calls Config.Entry nor remembers the option of Set. So pass [TTL] for an item with its own TTL. The
 // cache logs a warning when Config.TTL first replaces a longer TTL.
 func (c *Cache[V]) Touch(ctx context.Context, key string, options ...WriteOption) error {
-	return c.core.touch(ctx, key, writeOptions(options))
+	return c.core.Touch(ctx, key, writeOptions(options))
 }
 
 // A WriteOption changes one write.

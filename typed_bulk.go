@@ -14,8 +14,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-func (c *cache) warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
-	pause, err := options.pacer(c.name())
+func (c *typedCache) Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
+	pause, err := options.pacer(c.Name())
 	if err != nil {
 		return err
 	}
@@ -27,7 +27,7 @@ func (c *cache) warm(ctx context.Context, keys iter.Seq[string], options BulkOpt
 		if err := background.Cause(ctx); err != nil {
 			return errors.Join(failed(), c.member.errors.Masked(err))
 		}
-		for _, failure := range c.reads.Warm(ctx, batch) {
+		for _, failure := range c.Reads.Warm(ctx, batch) {
 			switch {
 			case errors.Is(failure.Err, ErrClosed):
 				return errors.Join(failed(), ErrClosed)
@@ -44,15 +44,15 @@ func (c *cache) warm(ctx context.Context, keys iter.Seq[string], options BulkOpt
 	return failed()
 }
 
-func (c *cache) clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
-	p := c.reads
-	pause, err := options.pacer(c.name())
+func (c *typedCache) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
+	p := c.Reads
+	pause, err := options.pacer(c.Name())
 	if err = cmp.Or(err, p.Lifetime.Err(), refuseScan(ctx, "Clear")); err != nil {
 		return 0, err
 	}
 	if p.Node.NoRedis {
 		return 0, fmt.Errorf("%w: cache %q: Clear needs Redis: use Client.Flush, which empties L1 on all nodes",
-			ErrNoRedis, c.name())
+			ErrNoRedis, c.Name())
 	}
 	c.checkScope(ctx)
 	removed, err = p.Node.Deleter.Clear(ctx, p.Keys.Prefix, pause)

@@ -14,9 +14,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
-// cache implements cacheCore for a Cache.
-type cache struct {
-	reads  *readthrough.Pipeline
+// typedCache implements typedCore for a Cache.
+type typedCache struct {
+	Reads  *readthrough.Pipeline
 	writes *write.Writer
 	member *member
 	client *client
@@ -28,7 +28,7 @@ const emptyCacheBytes = 1500 +
 	int64(unsafe.Sizeof(readthrough.Pipeline{})+unsafe.Sizeof(member{})+unsafe.Sizeof(write.Writer{}))
 
 // open validates the config, assembles the cache and registers it with the client.
-func (c *cache) open(client *client, config erasedConfig, role tagRole) error {
+func (c *typedCache) open(client *client, config erasedConfig, role tagRole) error {
 	if client == nil {
 		return errs.NilClient(config.Name)
 	}
@@ -68,7 +68,7 @@ func (c *cache) open(client *client, config erasedConfig, role tagRole) error {
 		n.Local.Reserve(emptyCacheBytes)
 		m.Pipeline = newPipeline(client, config, keys, m)
 		m.attach(client, config, role)
-		*c = cache{reads: m.Pipeline, writes: m.newWriter(client, config, role), member: m, client: client}
+		*c = typedCache{Reads: m.Pipeline, writes: m.newWriter(client, config, role), member: m, client: client}
 		if !role.generations && role.items == nil { // a Tagged records the user's keys and tags instead
 			c.writes.Defer = c.deferKeys
 			c.writes.IsChanged = c.isChanged
@@ -117,16 +117,16 @@ func newPipeline(client *client, config erasedConfig, keys keycodec.Space, m *me
 	})
 }
 
-func (c *cache) name() string { return c.reads.Keys.Cache }
+func (c *typedCache) Name() string { return c.Reads.Keys.Cache }
 
-func (c *cache) bypass() Bypass { return Bypass(c.member.Bypass()) }
+func (c *typedCache) Bypass() Bypass { return Bypass(c.member.Bypass()) }
 
-func (c *cache) setBypass(b Bypass) { c.member.SetBypass(uint8(b)) }
+func (c *typedCache) SetBypass(b Bypass) { c.member.SetBypass(uint8(b)) }
 
-func (c *cache) close(ctx context.Context) error { return c.shutDown(ctx, c.reads.Keys.Prefix) }
+func (c *typedCache) Close(ctx context.Context) error { return c.shutDown(ctx, c.Reads.Keys.Prefix) }
 
 // shutDown implements Close. It tries once to deliver the pending invalidations under the prefixes.
-func (c *cache) shutDown(ctx context.Context, prefixes ...string) error {
+func (c *typedCache) shutDown(ctx context.Context, prefixes ...string) error {
 	m := c.member
 	m.Set(readthrough.Closed, true)
 	m.Node.Inputs.Bypass(m.Keys.Prefix)

@@ -55,7 +55,7 @@ func safeConvert[From, To any](name string, convert func(From) (To, error)) func
 	}
 }
 
-// expiryOf is not a method, or the user's package would compile the types inside a member: see cacheCore.
+// expiryOf is not a method, or the user's package would compile the types inside a member: see typedCore.
 func expiryOf(c erasedConfig, m *member) *expiry.Policy {
 	return &expiry.Policy{
 		TTL:                  c.TTL,

@@ -9,30 +9,30 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-func readByPosition(
-	ctx context.Context, core cacheCore, keys []string, load readthrough.BatchLoader, options []ReadOption,
-) (*byPosition, error) {
-	found := &byPosition{keys: keys, hits: make([]*readthrough.Record, len(keys))}
-	return found, core.getMany(ctx, keys, load, readOptions(options), found)
+func typedReadByPosition(
+	ctx context.Context, core typedCore, keys []string, load readthrough.BatchLoader, options []ReadOption,
+) (*typedByPosition, error) {
+	found := &typedByPosition{keys: keys, hits: make([]*readthrough.Record, len(keys))}
+	return found, core.GetMany(ctx, keys, load, readOptions(options), found)
 }
 
-// byPosition collects the items of a batch. Hits arrive in the order of the keys, so they need no map.
-type byPosition struct {
+// typedByPosition collects the items of a batch. Hits arrive in the order of the keys, so they need no map.
+type typedByPosition struct {
 	keys   []string
-	count  int                   // of the items
-	hits   []*readthrough.Record // for each key, or nil
-	next   int                   // the position after the last hit
-	others map[string]collected  // a miss arrives once, even if its key is repeated
+	Count  int                       // of the items
+	hits   []*readthrough.Record     // for each key, or nil
+	next   int                       // the position after the last hit
+	others map[string]typedCollected // a miss arrives once, even if its key is repeated
 }
 
-// collected is an item as a readthrough.Collector gets it: the record of a hit, or else a value.
-type collected struct {
-	hit   *readthrough.Record
-	value erased.Value
+// typedCollected is an item as a readthrough.Collector gets it: the record of a hit, or else a value.
+type typedCollected struct {
+	Hit   *readthrough.Record
+	Value erased.Value
 }
 
-func (b *byPosition) Collect(key string, hit *readthrough.Record, value erased.Value) {
-	b.count++
+func (b *typedByPosition) Collect(key string, hit *readthrough.Record, value erased.Value) {
+	b.Count++
 	if hit != nil {
 		if skipped := slices.Index(b.keys[b.next:], key); skipped >= 0 {
 			b.hits[b.next+skipped] = hit
@@ -40,13 +40,13 @@ func (b *byPosition) Collect(key string, hit *readthrough.Record, value erased.V
 			return
 		}
 	}
-	lists.Put(&b.others, key, collected{hit, value})
+	lists.Put(&b.others, key, typedCollected{hit, value})
 }
 
-// at returns the item of the key at a position.
-func (b *byPosition) at(position int) (item collected, exists bool) {
+// At returns the item of the key at a position.
+func (b *typedByPosition) At(position int) (item typedCollected, exists bool) {
 	if hit := b.hits[position]; hit != nil {
-		return collected{hit: hit}, true
+		return typedCollected{Hit: hit}, true
 	}
 	item, exists = b.others[b.keys[position]]
 	return item, exists

@@ -9,44 +9,44 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
-// cacheCore is a Cache or a Tagged without its value type.
+// typedCore is a Cache or a Tagged without its value type.
 //
 // It keeps the builds of users short. Go compiles the methods of Cache again for each V, in each package that uses
 // it, so those methods only convert values. Go also compiles every generic type that it can reach from a Cache through
 // fields and method signatures, even unexported ones: ristretto, sync.Map and so on. An interface ends that search,
 // as long as its methods name only plain types. Package test/codesize checks both.
-type cacheCore interface {
-	name() string
-	close(ctx context.Context) error
+type typedCore interface {
+	Name() string
+	Close(ctx context.Context) error
 
-	// get returns L1's record after a hit, and the caller copies the value out of it. After a miss, the record is nil,
-	// and get returns a value or an error.
-	get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error)
-	getItem(ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options) readthrough.Result
-	getMany(
+	// Get returns L1's record after a hit, and the caller copies the value out of it. After a miss, the record is nil,
+	// and Get returns a value or an error.
+	Get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error)
+	GetItem(ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options) readthrough.Result
+	GetMany(
 		ctx context.Context, keys []string, load readthrough.BatchLoader, o readthrough.Options,
 		items readthrough.Collector,
 	) error
-	warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error
+	Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error
 
-	set(ctx context.Context, key string, value erased.Value, o write.Options) error
-	setMany(ctx context.Context, items map[string]erased.Value, o write.Options) error
-	update(ctx context.Context, key string, change write.Change, o write.Options) (erased.Value, error)
-	touch(ctx context.Context, key string, o write.Options) error
+	Set(ctx context.Context, key string, value erased.Value, o write.Options) error
+	SetMany(ctx context.Context, items map[string]erased.Value, o write.Options) error
+	Update(ctx context.Context, key string, change write.Change, o write.Options) (erased.Value, error)
+	Touch(ctx context.Context, key string, o write.Options) error
 
-	deleteMany(ctx context.Context, keys []string) error
-	invalidate(ctx context.Context, keys []string) error
-	clear(ctx context.Context, options BulkOptions) (removed int64, err error)
+	DeleteMany(ctx context.Context, keys []string) error
+	Invalidate(ctx context.Context, keys []string) error
+	Clear(ctx context.Context, options BulkOptions) (removed int64, err error)
 
 	explain(ctx context.Context, key string) Explanation
 	events(ctx context.Context, buffer int) <-chan Event
-	bypass() Bypass
-	setBypass(b Bypass)
+	Bypass() Bypass
+	SetBypass(b Bypass)
 }
 
-// taggedCore is a Tagged without its value type: see cacheCore.
-type taggedCore interface {
-	cacheCore
-	invalidateTags(ctx context.Context, tags []string) error
-	invalidateAll(ctx context.Context) error
+// typedTaggedCore is a Tagged without its value type: see typedCore.
+type typedTaggedCore interface {
+	typedCore
+	InvalidateTags(ctx context.Context, tags []string) error
+	InvalidateAll(ctx context.Context) error
 }

@@ -73,11 +73,11 @@ func reasonOfLoss(err error) string {
 }
 
 // deferKeys records valid keys of a cache without tags, and reports whether ctx has an open scope.
-func (c *cache) deferKeys(ctx context.Context, keys ...string) bool {
+func (c *typedCache) deferKeys(ctx context.Context, keys ...string) bool {
 	if deferral.Of(ctx) == nil {
 		return false
 	}
-	return deferral.Record(ctx, deferredKeys{c.client}, lists.Map(keys, c.reads.Keys.Full)...)
+	return deferral.Record(ctx, deferredKeys{c.client}, lists.Map(keys, c.Reads.Keys.Full)...)
 }
 
 // deferKeys is cache.deferKeys for Redis keys, which may also name items of Tagged caches. It records nothing if the
@@ -87,7 +87,7 @@ func (c *client) deferKeys(ctx context.Context, keys []string) bool {
 		return false
 	}
 	recorded := deferral.Record(ctx, deferredKeys{c}, keys...)
-	for _, t := range c.taggedCaches() {
+	for _, t := range c.TaggedCaches() {
 		if items, _ := itemsOf(t, keys); recorded && len(items) > 0 {
 			recorded = deferral.Record(ctx, deferredItems{t}, items...) // the scope may have ended meanwhile
 		}
@@ -100,11 +100,11 @@ func (c *client) deferKeys(ctx context.Context, keys []string) bool {
 type changeCheck func(scope *deferral.Scope, key string) bool
 
 // isChanged is the changeCheck of a cache without tags.
-func (c *cache) isChanged(scope *deferral.Scope, key string) bool {
-	if scope == nil || !deferral.SlotOfKey(c.reads.View.Key(key)).Marked() {
+func (c *typedCache) isChanged(scope *deferral.Scope, key string) bool {
+	if scope == nil || !deferral.SlotOfKey(c.Reads.View.Key(key)).Marked() {
 		return false
 	}
-	return scope.Has(deferredKeys{c.client}, c.reads.Keys.Full(key))
+	return scope.Has(deferredKeys{c.client}, c.Reads.Keys.Full(key))
 }
 
 // splitChanged separates the keys of a batch that the scope has changed. It allocates nothing if there are none.

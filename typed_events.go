@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-func (c *cache) events(ctx context.Context, buffer int) <-chan Event {
+func (c *typedCache) events(ctx context.Context, buffer int) <-chan Event {
 	return c.member.feed.subscribe(ctx, buffer)
 }
 

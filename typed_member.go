@@ -19,7 +19,7 @@ import (
 type member struct {
 	*readthrough.Pipeline
 	entry  node.Cache
-	tagged *tagged // the Tagged whose items this cache holds, or nil
+	tagged *typedTagged // the Tagged whose items this cache holds, or nil
 	feed   feed
 	errors publicErrors
 

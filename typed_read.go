@@ -9,9 +9,9 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// get is the hit path. It must not allocate or block: measure changes with "make bench".
-func (c *cache) get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error) {
-	p := c.reads
+// Get is the hit path. It must not allocate or block: measure changes with "make bench".
+func (c *typedCache) Get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error) {
+	p := c.Reads
 	hash, now := p.View.Key(key), localcache.Now()
 	if deferral.Any() && deferral.SlotOfKey(hash).Marked() && c.isChanged(deferral.Of(ctx), key) {
 		answer := p.GetChanged(ctx, key, o, nil)
@@ -32,14 +32,14 @@ func (c *cache) get(ctx context.Context, key string, o readthrough.Options) (*re
 	return nil, answer.Value, answer.Err
 }
 
-// getItem reads one item. load is the loader of GetFunc, or nil.
-func (c *cache) getItem(
+// GetItem reads one item. load is the loader of GetFunc, or nil.
+func (c *typedCache) GetItem(
 	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
 ) readthrough.Result {
 	if load != nil && o.MayLoad() {
 		c.member.entry.LoaderInfo.NoteGetFunc()
 	}
-	p := c.reads
+	p := c.Reads
 	hash := p.View.Key(key)
 	if deferral.Any() && deferral.SlotOfKey(hash).Marked() && c.isChanged(deferral.Of(ctx), key) {
 		return p.GetChanged(ctx, key, o, load)
@@ -52,8 +52,8 @@ func (c *cache) getItem(
 	return p.Get(ctx, readthrough.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q, load)
 }
 
-// getMany reads a batch. load is the loader of GetManyFunc, or nil.
-func (c *cache) getMany(
+// GetMany reads a batch. load is the loader of GetManyFunc, or nil.
+func (c *typedCache) GetMany(
 	ctx context.Context, keys []string, load readthrough.BatchLoader, o readthrough.Options,
 	items readthrough.Collector,
 ) error {
@@ -64,22 +64,22 @@ func (c *cache) getMany(
 	if scope := deferral.Holding(ctx); scope != nil {
 		var changed []string
 		keys, changed = splitChanged(scope, c.isChanged, keys)
-		failures = c.reads.GetManyChanged(ctx, changed, load, o, items)
+		failures = c.Reads.GetManyChanged(ctx, changed, load, o, items)
 	}
-	report := c.reads.GetMany(ctx, keys, load, o, items)
+	report := c.Reads.GetMany(ctx, keys, load, o, items)
 	return c.joinFailures(c.withUserKeys(append(failures, report.Failures...)), 0)
 }
 
 // withUserKeys removes from each key what the user has not passed: see keycodec.Space.Hidden. It changes the slice.
-func (c *cache) withUserKeys(failures []readthrough.Failure) []readthrough.Failure {
+func (c *typedCache) withUserKeys(failures []readthrough.Failure) []readthrough.Failure {
 	for i := range failures {
-		failures[i].Key = c.reads.Keys.User(failures[i].Key)
+		failures[i].Key = c.Reads.Keys.User(failures[i].Key)
 	}
 	return failures
 }
 
 // joinFailures returns the error of a batch, or nil if no key has failed. unlisted counts further failures.
-func (c *cache) joinFailures(failures []readthrough.Failure, unlisted int) error {
+func (c *typedCache) joinFailures(failures []readthrough.Failure, unlisted int) error {
 	if len(failures) == 0 {
 		return nil
 	}

@@ -85,7 +85,7 @@ func (c *relayClient) Step(ctx context.Context, sweep *relay.Sweep, deadline tim
 		return ErrClosed
 	}
 	defer c.node.End()
-	for _, t := range client.taggedCaches() {
+	for _, t := range client.TaggedCaches() {
 		if sweep.First && overlap(t.prefix(), sweep.Prefix) {
 			if err := t.index.InvalidateAll(ctx); err != nil {
 				return err

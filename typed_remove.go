@@ -41,7 +41,7 @@ func (c *client) invalidate(ctx context.Context, keys []string, goneTTL time.Dur
 	keys = lists.Map(keys, strings.Clone) // the deletions outlive ctx, and the caller may reuse the memory
 	failures := make([]error, len(keys))
 	copy(failures, c.node.Remote.Delete(ctx, keys, goneTTL))
-	for _, t := range c.taggedCaches() {
+	for _, t := range c.TaggedCaches() {
 		items, indexes := itemsOf(t, keys)
 		for n, err := range t.deleteEach(ctx, items) {
 			failures[indexes[n]] = errs.Join(failures[indexes[n]], err)
@@ -81,8 +81,8 @@ func (c *client) InvalidatePrefix(ctx context.Context, prefix string) error {
 		c.checkScope(ctx, prefix)
 	}
 	err := c.node.Deleter.DeletePrefix(ctx, strings.Clone(prefix)) // the deletion outlives ctx
-	for _, t := range c.taggedCaches() {
-		if item, ok := t.itemOf(prefix); ok && item != "" {
+	for _, t := range c.TaggedCaches() {
+		if item, ok := t.ItemOf(prefix); ok && item != "" {
 			// The Redis key of a tagged item does not begin with the user's key, so the scan cannot match a part of the
 			// items. Invalidate all of them instead.
 			err = errs.Join(err, t.index.InvalidateAll(ctx))
@@ -105,7 +105,7 @@ func (c *client) Forget(ctx context.Context, keys ...string) error {
 		return errs.Join(err, ErrClosed)
 	}
 	defer c.node.End()
-	for _, t := range c.taggedCaches() {
+	for _, t := range c.TaggedCaches() {
 		if items, _ := itemsOf(t, keys); len(items) > 0 {
 			items = lists.Map(items, strings.Clone) // the scan outlives ctx
 			err = errs.Join(err, c.node.Remote.RunDetached(ctx, func(ctx context.Context) error {

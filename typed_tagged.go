@@ -9,10 +9,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/tags"
 )
 
-// tagged implements taggedCore.
-type tagged struct {
-	items       cache // each key is the generations of the item's tags (see Tagged), and then the user's key
-	generations cache
+// typedTagged implements typedTaggedCore.
+type typedTagged struct {
+	items       typedCache // each key is the generations of the item's tags (see Tagged), and then the user's key
+	generations typedCache
 	index       *tags.Index
 }
 
@@ -22,7 +22,7 @@ type tagRole struct {
 	generations bool
 	itemsLoad   bool              // with generations: the cache of the items has Load, LoadMany or LoadPerCall
 	tagChanged  func(name string) // with generations: called before each eviction
-	items       *tagged
+	items       *typedTagged
 	registry    readthrough.Registry
 }
 
@@ -33,7 +33,7 @@ const tagsPrefix = "tag:"
 
 // openGenerations makes the inner cache that holds each tag's generation, the random number that InvalidateTag
 // replaces. It connects t.index to that cache.
-func (t *tagged) openGenerations(client *client, items erasedConfig) error {
+func (t *typedTagged) openGenerations(client *client, items erasedConfig) error {
 	c, index := &t.generations, t.index
 	config := Config[tags.Generation]{
 		Name: index.TagKeys.Cache, Prefix: index.TagKeys.Prefix, TTL: tags.GenerationTTL,
@@ -44,29 +44,29 @@ func (t *tagged) openGenerations(client *client, items erasedConfig) error {
 	}
 	index.Renew = c.renewGenerations
 	if client.node.NoRedis {
-		index.Renew, config.Load = c.deleteMany, index.LoadLocal
+		index.Renew, config.Load = c.DeleteMany, index.LoadLocal
 	}
 	role := tagRole{generations: true, itemsLoad: items.loads(), tagChanged: index.Changed}
 	if err := c.open(client, erase(config), role); err != nil {
 		return err
 	}
-	c.reads.Missed = t.noteTagMiss
-	index.Generations = tags.GenerationsIn(c.reads)
+	c.Reads.Missed = t.noteTagMiss
+	index.Generations = tags.GenerationsIn(c.Reads)
 	return nil
 }
 
-func (t *tagged) name() string       { return t.items.name() }
-func (t *tagged) bypass() Bypass     { return t.items.bypass() }
-func (t *tagged) setBypass(b Bypass) { t.items.setBypass(b) }
+func (t *typedTagged) Name() string       { return t.items.Name() }
+func (t *typedTagged) Bypass() Bypass     { return t.items.Bypass() }
+func (t *typedTagged) SetBypass(b Bypass) { t.items.SetBypass(b) }
 
-func (t *tagged) events(ctx context.Context, buffer int) <-chan Event {
+func (t *typedTagged) events(ctx context.Context, buffer int) <-chan Event {
 	return t.items.events(ctx, buffer)
 }
 
-func (t *tagged) close(ctx context.Context) error {
+func (t *typedTagged) Close(ctx context.Context) error {
 	// t.prefix() covers items and tags, so the first shutDown tries to deliver the pending invalidations of both.
 	return errors.Join(t.items.shutDown(ctx, t.prefix()), t.generations.shutDown(ctx))
 }
 
 // prefix returns Config.Prefix.
-func (t *tagged) prefix() string { return strings.TrimSuffix(t.index.Items.Prefix, itemsPrefix) }
+func (t *typedTagged) prefix() string { return strings.TrimSuffix(t.index.Items.Prefix, itemsPrefix) }

@@ -12,8 +12,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// taggedCaches returns the client's open Tagged caches.
-func (c *client) taggedCaches() (all []*tagged) {
+// TaggedCaches returns the client's open Tagged caches.
+func (c *client) TaggedCaches() (all []*typedTagged) {
 	for _, entry := range c.node.Caches.All() {
 		if typed, ok := entry.Member.(*member); ok && typed.asTagged() != nil {
 			all = append(all, typed.asTagged())
@@ -23,21 +23,21 @@ func (c *client) taggedCaches() (all []*tagged) {
 }
 
 // asTagged returns the Tagged whose items this cache holds. It returns nil for any other cache, and after Close.
-func (m *member) asTagged() *tagged {
+func (m *member) asTagged() *typedTagged {
 	if m.Flags()&readthrough.Closed != 0 {
 		return nil
 	}
 	return m.tagged
 }
 
-func (t *tagged) itemOf(full string) (key string, ok bool) {
+func (t *typedTagged) ItemOf(full string) (key string, ok bool) {
 	return strings.CutPrefix(full, t.prefix())
 }
 
 // itemsOf returns the items of a Tagged cache that Redis keys stand for, and their indexes in keys.
-func itemsOf(t *tagged, keys []string) (items []string, indexes []int) {
+func itemsOf(t *typedTagged, keys []string) (items []string, indexes []int) {
 	for i, key := range keys {
-		if item, ok := t.itemOf(key); ok {
+		if item, ok := t.ItemOf(key); ok {
 			items, indexes = append(items, item), append(indexes, i)
 		}
 	}
@@ -45,7 +45,7 @@ func itemsOf(t *tagged, keys []string) (items []string, indexes []int) {
 }
 
 // deleteEach returns one result per key. An invalid key does not hold up the others.
-func (t *tagged) deleteEach(ctx context.Context, keys []string) []error {
+func (t *typedTagged) deleteEach(ctx context.Context, keys []string) []error {
 	failures := t.index.DeleteInvalid(ctx, keys)
 	var valid []int
 	for i, err := range failures {
@@ -64,15 +64,15 @@ func (t *tagged) deleteEach(ctx context.Context, keys []string) []error {
 }
 
 // erase scans Redis, and deletes the items under every past and present generation of their tags, for Client.Forget.
-func (t *tagged) erase(ctx context.Context, keys []string) error {
+func (t *typedTagged) erase(ctx context.Context, keys []string) error {
 	prefix, erased := t.index.Items.Prefix, lists.Set(keys)
-	err := t.items.reads.Node.Remote.Scanner.UnlinkUnder(ctx, prefix, func(full string) bool {
+	err := t.items.Reads.Node.Remote.Scanner.UnlinkUnder(ctx, prefix, func(full string) bool {
 		location := strings.TrimPrefix(full, prefix)
 		return len(location) > tags.LocationBytes && erased[tags.KeyOf(location)]
 	})
 	if err != nil {
 		return fmt.Errorf("nearcache: cache %q: Redis may still hold items of tags that were invalidated, "+
-			"so call it again: %w", t.items.name(), node.Outage(ctx, err, "the scan has failed"))
+			"so call it again: %w", t.items.Name(), node.Outage(ctx, err, "the scan has failed"))
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ func (t *tagged) erase(ctx context.Context, keys []string) error {
 // warnOfUnopenedTagged warns if Redis lists the tags of an item that Forget could not erase, because this client has
 // not opened its Tagged cache. That cache's prefix is unknown, so the check tries the likely ones.
 func (c *client) warnOfUnopenedTagged(ctx context.Context, keys []string) {
-	open := lists.Set(lists.Map(c.taggedCaches(), (*tagged).prefix))
+	open := lists.Set(lists.Map(c.TaggedCaches(), (*typedTagged).prefix))
 	var registries []string
 	for _, key := range keys {
 		for _, prefix := range c.likelyPrefixes(key) {

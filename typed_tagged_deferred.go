@@ -11,21 +11,21 @@ import (
 )
 
 // deferTags is deferItems for valid tags, or for tags.Everything.
-func (t *tagged) deferTags(ctx context.Context, names ...string) bool {
-	return t.items.reads.Lifetime.Err() == nil && deferral.Record(ctx, deferredTags{t}, names...)
+func (t *typedTagged) deferTags(ctx context.Context, names ...string) bool {
+	return t.items.Reads.Lifetime.Err() == nil && deferral.Record(ctx, deferredTags{t}, names...)
 }
 
 // deferItems records the deletion of items, and reports whether ctx has an open scope. It records nothing if the call
 // must fail.
-func (t *tagged) deferItems(ctx context.Context, keys []string) bool {
-	if deferral.Of(ctx) == nil || t.items.reads.Lifetime.Err() != nil || t.index.CheckItems(keys) != nil {
+func (t *typedTagged) deferItems(ctx context.Context, keys []string) bool {
+	if deferral.Of(ctx) == nil || t.items.Reads.Lifetime.Err() != nil || t.index.CheckItems(keys) != nil {
 		return false
 	}
 	return deferral.Record(ctx, deferredItems{t}, keys...)
 }
 
 // isChanged is the changeCheck of a Tagged.
-func (t *tagged) isChanged(scope *deferral.Scope, key string) bool {
+func (t *typedTagged) isChanged(scope *deferral.Scope, key string) bool {
 	if scope == nil || t.index.Items.Check(key) != nil {
 		return false
 	}
@@ -34,10 +34,10 @@ func (t *tagged) isChanged(scope *deferral.Scope, key string) bool {
 }
 
 // deferredTags is the deferral.Target for the tags of a Tagged, including tags.Everything.
-type deferredTags struct{ cache *tagged }
+type deferredTags struct{ cache *typedTagged }
 
 func (d deferredTags) AppendSlots(slots []deferral.Slot, tag string) []deferral.Slot {
-	hash := d.cache.generations.reads.View.Key(tags.DeferredName(tag))
+	hash := d.cache.generations.Reads.View.Key(tags.DeferredName(tag))
 	return append(slots, deferral.SlotOfKey(hash))
 }
 
@@ -58,7 +58,7 @@ func (d deferredTags) Deliver(ctx context.Context, names []string, repeat bool) 
 }
 
 // deferredItems is the deferral.Target for the items of a Tagged, under the keys that Get takes.
-type deferredItems struct{ cache *tagged }
+type deferredItems struct{ cache *typedTagged }
 
 func (deferredItems) AppendSlots(slots []deferral.Slot, key string) []deferral.Slot {
 	return append(slots, deferral.SlotOfName(key))

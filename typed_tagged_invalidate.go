@@ -14,9 +14,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
 
-func (t *tagged) invalidateTags(ctx context.Context, tags []string) error {
+func (t *typedTagged) InvalidateTags(ctx context.Context, tags []string) error {
 	if slices.ContainsFunc(tags, keycodec.LooksLikePattern) {
-		t.items.reads.WarnOnce(readthrough.PatternTag, "nearcache: a tag is not a pattern, so its * matches only "+
+		t.items.Reads.WarnOnce(readthrough.PatternTag, "nearcache: a tag is not a pattern, so its * matches only "+
 			"itself: name each tag, give the items a common tag, or use InvalidateAll")
 	}
 	t.items.checkScope(ctx)
@@ -26,7 +26,7 @@ func (t *tagged) invalidateTags(ctx context.Context, tags []string) error {
 	return t.index.InvalidateTags(ctx, tags)
 }
 
-func (t *tagged) invalidateAll(ctx context.Context) error {
+func (t *typedTagged) InvalidateAll(ctx context.Context) error {
 	t.items.checkScope(ctx)
 	if t.deferTags(ctx, tags.Everything) {
 		return nil
@@ -35,12 +35,12 @@ func (t *tagged) invalidateAll(ctx context.Context) error {
 }
 
 // renewGenerations invalidates tags by giving them new generations. c is the cache of the generations.
-func (c *cache) renewGenerations(ctx context.Context, tagNames []string) error {
+func (c *typedCache) renewGenerations(ctx context.Context, tagNames []string) error {
 	if len(tagNames) == 0 {
 		return nil
 	}
 	if send.Expired(ctx) { // a cancelled write may still commit, and the node repeats a deletion for that
-		return c.deleteMany(ctx, tagNames)
+		return c.DeleteMany(ctx, tagNames)
 	}
 	generations := make(map[string]erased.Value, len(tagNames))
 	for _, name := range tagNames {
@@ -65,13 +65,13 @@ func (c *cache) renewGenerations(ctx context.Context, tagNames []string) error {
 		}
 	}
 	if len(unwritten) == len(names) {
-		return c.deleteMany(ctx, tagNames)
+		return c.DeleteMany(ctx, tagNames)
 	}
 	result = c.writes.ApplyDelete(ctx, unwritten)
 	return c.writes.BatchError("delete", unwritten, result) // the error names even a single tag
 }
 
-func (t *tagged) clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
+func (t *typedTagged) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
 	if err := refuseScan(ctx, "Clear"); err != nil {
 		return 0, err
 	}
@@ -81,19 +81,19 @@ func (t *tagged) clear(ctx context.Context, options BulkOptions) (removed int64,
 	case err != nil:
 		return 0, t.items.writes.CallerError("clear", write.Failed(node.Uncleared(ctx, err)))
 	}
-	return t.items.clear(ctx, options)
+	return t.items.Clear(ctx, options)
 }
 
-func (t *tagged) deleteMany(ctx context.Context, keys []string) error {
+func (t *typedTagged) DeleteMany(ctx context.Context, keys []string) error {
 	return t.deleteAs(ctx, "delete", keys)
 }
 
-func (t *tagged) invalidate(ctx context.Context, keys []string) error {
+func (t *typedTagged) Invalidate(ctx context.Context, keys []string) error {
 	return t.deleteAs(ctx, "invalidate", keys)
 }
 
 // deleteAs deletes items. operation is "delete" or "invalidate", for the text of the error.
-func (t *tagged) deleteAs(ctx context.Context, operation string, keys []string) error {
+func (t *typedTagged) deleteAs(ctx context.Context, operation string, keys []string) error {
 	t.items.member.noteWrite(keys...)
 	t.items.checkScope(ctx)
 	if t.deferItems(ctx, keys) {
@@ -103,11 +103,11 @@ func (t *tagged) deleteAs(ctx context.Context, operation string, keys []string) 
 	return t.items.writes.DeletionError(operation, keys, result)
 }
 
-func (t *tagged) delete(ctx context.Context, keys []string) write.Result {
+func (t *typedTagged) delete(ctx context.Context, keys []string) write.Result {
 	if len(keys) == 0 {
 		return write.Result{}
 	}
-	if err := t.items.reads.Lifetime.Err(); err != nil {
+	if err := t.items.Reads.Lifetime.Err(); err != nil {
 		return write.Rejected(err)
 	}
 	if t.index.Redis == nil {

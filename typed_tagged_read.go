@@ -14,14 +14,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-func (t *tagged) get(
+func (t *typedTagged) Get(
 	ctx context.Context, key string, o readthrough.Options,
 ) (*readthrough.Record, erased.Value, error) {
 	hit, answer := t.read(ctx, key, nil, o)
 	return hit, answer.Value, answer.Err
 }
 
-func (t *tagged) getItem(
+func (t *typedTagged) GetItem(
 	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
 ) readthrough.Result {
 	// Record that the cache has a loader, for Health.Serving. Do it first, because read returns early if the tags
@@ -31,17 +31,17 @@ func (t *tagged) getItem(
 	}
 	hit, answer := t.read(ctx, key, load, o)
 	if hit != nil {
-		answer.Value, answer.Source = t.items.reads.Values.Of(hit), readthrough.FromL1
+		answer.Value, answer.Source = t.items.Reads.Values.Of(hit), readthrough.FromL1
 	}
 	return answer
 }
 
 // read looks up the generations of the item's tags, and then the item. It returns L1's record after a hit, or else the
 // result of the full read path. A hit must not allocate.
-func (t *tagged) read(
+func (t *typedTagged) read(
 	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
 ) (hit *readthrough.Record, answer readthrough.Result) {
-	p, reader := t.items.reads, t.reader(o, load != nil)
+	p, reader := t.items.Reads, t.reader(o, load != nil)
 	var place tags.Place
 	if err := t.index.LocateItem(ctx, key, reader, &place); err != nil {
 		if errors.Is(err, tags.ErrChanged) {
@@ -82,27 +82,27 @@ func (t *tagged) read(
 // reader returns the options with which the index reads the tags of an item. It copies the cache's BypassRedis into the
 // options, so that the bypass lasts for the whole read. Otherwise a read could skip its item's pending deletion during
 // the bypass, and then fetch the deleted value after the bypass has ended.
-func (t *tagged) reader(o readthrough.Options, hasLoader bool) tags.Reader {
-	o.Flags |= t.items.reads.Flags() & readthrough.BypassRedis
-	return tags.Reader{Options: o, Loads: hasLoader || t.items.reads.Reloads() || !o.MayLoad(), StopsAtChanged: true}
+func (t *typedTagged) reader(o readthrough.Options, hasLoader bool) tags.Reader {
+	o.Flags |= t.items.Reads.Flags() & readthrough.BypassRedis
+	return tags.Reader{Options: o, Loads: hasLoader || t.items.Reads.Reloads() || !o.MayLoad(), StopsAtChanged: true}
 }
 
 // noteUnlocated records, for Health.Serving, a read that has failed before it reached the item.
-func (t *tagged) noteUnlocated(o readthrough.Options) {
+func (t *typedTagged) noteUnlocated(o readthrough.Options) {
 	if o.MayLoad() {
 		t.items.member.entry.LoaderInfo.NoteRead()
 	}
 }
 
 // noteTagMiss gets the name of each tag whose generation L1 lacks. If items really have a tag such as "tenant:*", it
-// turns off the warning of invalidateTags.
-func (t *tagged) noteTagMiss(name string, _ error) {
+// turns off the warning of InvalidateTags.
+func (t *typedTagged) noteTagMiss(name string, _ error) {
 	if keycodec.LooksLikePattern(name) && !tags.IsBuiltIn(name) {
-		t.items.reads.Excuse(readthrough.PatternTag)
+		t.items.Reads.Excuse(readthrough.PatternTag)
 	}
 }
 
-func (t *tagged) getMany(
+func (t *typedTagged) GetMany(
 	ctx context.Context, keys []string, load readthrough.BatchLoader, o readthrough.Options,
 	items readthrough.Collector,
 ) error {
@@ -114,7 +114,7 @@ func (t *tagged) getMany(
 		var changed []string
 		keys, changed = splitChanged(scope, t.isChanged, keys)
 		changed = lists.Map(changed, tags.Generation{}.Locate)
-		ofChanged = t.items.reads.GetManyChanged(ctx, changed, load, o, byUserKey{items})
+		ofChanged = t.items.Reads.GetManyChanged(ctx, changed, load, o, byUserKey{items})
 	}
 	reader := t.reader(o, load != nil)
 	locations, failures, knownMiss := t.index.LocateMany(ctx, keys, reader)
@@ -131,8 +131,8 @@ func (t *tagged) getMany(
 			t.noteUnlocated(o)
 		}
 	}
-	report := t.items.reads.GetMany(ctx, located, load, reader.Options, byUserKey{items})
-	if t.items.reads.Query(ctx, reader.Options).Stores() {
+	report := t.items.Reads.GetMany(ctx, located, load, reader.Options, byUserKey{items})
+	if t.items.Reads.Query(ctx, reader.Options).Stores() {
 		t.noteAnswers(located, report.Failures)
 	}
 	ofItems := t.items.withUserKeys(append(ofChanged, report.Failures...))
@@ -140,7 +140,7 @@ func (t *tagged) getMany(
 }
 
 // noteAnswers passes the locations of a batch that have not failed to tags.Index.Answered.
-func (t *tagged) noteAnswers(locations []string, failures []readthrough.Failure) {
+func (t *typedTagged) noteAnswers(locations []string, failures []readthrough.Failure) {
 	var failed map[string]bool
 	for _, failure := range failures {
 		lists.Put(&failed, failure.Key, true)
@@ -159,9 +159,9 @@ func (b byUserKey) Collect(location string, hit *readthrough.Record, value erase
 	b.items.Collect(tags.KeyOf(location), hit, value)
 }
 
-func (t *tagged) warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
+func (t *typedTagged) Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
 	var failed error
-	err := t.items.warm(ctx, func(yield func(string) bool) {
+	err := t.items.Warm(ctx, func(yield func(string) bool) {
 		for batch := range lists.Batches(keys, readthrough.MaxBatch) {
 			reader := tags.Reader{Options: readthrough.Options{Flags: readthrough.Warming}}
 			locations, failures, _ := t.index.LocateMany(ctx, batch, reader)

@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-func (t *tagged) set(ctx context.Context, key string, value erased.Value, o write.Options) error {
+func (t *typedTagged) Set(ctx context.Context, key string, value erased.Value, o write.Options) error {
 	setOne := func(ctx context.Context, locations []string, values []erased.Value, ttl time.Duration) write.Result {
 		return t.items.writes.ApplySet(ctx, locations[0], values[0], ttl)
 	}
@@ -20,7 +20,7 @@ func (t *tagged) set(ctx context.Context, key string, value erased.Value, o writ
 	return t.items.writes.CallerError("set", result)
 }
 
-func (t *tagged) setMany(ctx context.Context, items map[string]erased.Value, o write.Options) error {
+func (t *typedTagged) SetMany(ctx context.Context, items map[string]erased.Value, o write.Options) error {
 	keys, values := split(items)
 	result := t.locateAndSet(ctx, keys, values, o, t.items.writes.ApplySetMany)
 	return t.items.writes.BatchError("set", keys, result)
@@ -31,7 +31,7 @@ type setFunc func(ctx context.Context, locations []string, values []erased.Value
 
 // locateAndSet finds the current locations of items, and passes them to set. Without Redis, a write caches nothing, so
 // it only checks the values and invalidates the items.
-func (t *tagged) locateAndSet(
+func (t *typedTagged) locateAndSet(
 	ctx context.Context, keys []string, values []erased.Value, o write.Options, set setFunc,
 ) write.Result {
 	ttl, err := t.beforeWrite(o, keys...)
@@ -56,18 +56,18 @@ func (t *tagged) locateAndSet(
 }
 
 // beforeWrite returns the TTL override of the options, or why nothing can be written.
-func (t *tagged) beforeWrite(o write.Options, keys ...string) (time.Duration, error) {
+func (t *typedTagged) beforeWrite(o write.Options, keys ...string) (time.Duration, error) {
 	t.items.member.noteWrite(keys...)
 	ttl, err := t.items.writes.TTLOverride(o)
-	return ttl, cmp.Or(err, t.items.reads.Lifetime.Err())
+	return ttl, cmp.Or(err, t.items.Reads.Lifetime.Err())
 }
 
-func (t *tagged) maxTTL(location string, value erased.Value, override time.Duration) time.Duration {
-	entry, _ := t.items.reads.Expiry.Of(location, value) // the write that follows reports the same error
-	return t.items.reads.Expiry.MaxRemote(entry, override)
+func (t *typedTagged) maxTTL(location string, value erased.Value, override time.Duration) time.Duration {
+	entry, _ := t.items.Reads.Expiry.Of(location, value) // the write that follows reports the same error
+	return t.items.Reads.Expiry.MaxRemote(entry, override)
 }
 
-func (t *tagged) update(
+func (t *typedTagged) Update(
 	ctx context.Context, key string, change write.Change, o write.Options,
 ) (value erased.Value, err error) {
 	ttl, err := t.beforeWrite(o, key)
@@ -75,9 +75,9 @@ func (t *tagged) update(
 		return value, err
 	}
 	if t.index.Redis == nil {
-		return t.items.update(ctx, key, change, write.Options{}) // fails, because the call needs Redis
+		return t.items.Update(ctx, key, change, write.Options{}) // fails, because the call needs Redis
 	}
-	registered := t.items.reads.Expiry.MaxRemote(expiry.Entry{}, ttl)
+	registered := t.items.Reads.Expiry.MaxRemote(expiry.Entry{}, ttl)
 	update := func(locations []string, _ []int) (result write.Result) {
 		changeAndRegister := func(current erased.Value, exists bool) (erased.Value, error) {
 			next, err := change(current, exists)
@@ -96,15 +96,15 @@ func (t *tagged) update(
 	return value, t.items.writes.CallerError("update", result)
 }
 
-func (t *tagged) touch(ctx context.Context, key string, o write.Options) error {
+func (t *typedTagged) Touch(ctx context.Context, key string, o write.Options) error {
 	ttl, err := t.beforeWrite(o, key)
 	if err != nil {
 		return err
 	}
 	if t.index.Redis == nil {
-		return t.items.touch(ctx, key, write.Options{}) // fails, because the call needs Redis
+		return t.items.Touch(ctx, key, write.Options{}) // fails, because the call needs Redis
 	}
-	ttls := []time.Duration{t.items.reads.Expiry.MaxRemote(expiry.Entry{}, ttl)}
+	ttls := []time.Duration{t.items.Reads.Expiry.MaxRemote(expiry.Entry{}, ttl)}
 	touch := func(locations []string, _ []int) write.Result {
 		return t.items.writes.ApplyTouch(ctx, locations[0], ttl)
 	}

@@ -8,21 +8,21 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
-// forReader converts the result of a read to V, and applies Config.Clone if it is set.
-func forReader[V any](value erased.Value, err error, clone *func(V) V) (none V, _ error) {
+// typedForReader converts the result of a read to V, and applies Config.Clone if it is set.
+func typedForReader[V any](value erased.Value, err error, clone *func(V) V) (none V, _ error) {
 	if err != nil {
 		return none, err
 	}
 	return readthrough.CopyForReader(erased.As[V](value), clone), nil
 }
 
-// manyForReader reads a batch, and returns the reader's copies of the values.
-func manyForReader[V any](
-	ctx context.Context, core cacheCore, keys []string, load readthrough.BatchLoader, o readthrough.Options,
+// typedManyForReader reads a batch, and returns the reader's copies of the values.
+func typedManyForReader[V any](
+	ctx context.Context, core typedCore, keys []string, load readthrough.BatchLoader, o readthrough.Options,
 	clone *func(V) V,
 ) (map[string]V, error) {
 	items := make(readthrough.Items[V], len(keys))
-	err := core.getMany(ctx, keys, load, o, items)
+	err := core.GetMany(ctx, keys, load, o, items)
 	if clone != nil {
 		for key, shared := range items {
 			items[key] = (*clone)(shared)
@@ -31,7 +31,7 @@ func manyForReader[V any](
 	return items, err
 }
 
-func cloneOf[V any](clone func(V) V) *func(V) V {
+func typedCloneOf[V any](clone func(V) V) *func(V) V {
 	if clone == nil {
 		return nil
 	}
@@ -41,8 +41,8 @@ func cloneOf[V any](clone func(V) V) *func(V) V {
 // A loadFunc is Config.Load, or the loader of GetFunc.
 type loadFunc[V any] func(ctx context.Context, key string) (V, error)
 
-// loaderOf converts a loader to an interface without allocating. A nil function gives a nil interface.
-func loaderOf[V any](load loadFunc[V]) readthrough.KeyLoader {
+// typedLoaderOf converts a loader to an interface without allocating. A nil function gives a nil interface.
+func typedLoaderOf[V any](load loadFunc[V]) readthrough.KeyLoader {
 	if load == nil {
 		return nil
 	}
@@ -57,8 +57,8 @@ func (load loadFunc[V]) Load(ctx context.Context, key string) (erased.Value, err
 // A loadManyFunc is Config.LoadMany, or the loader of GetManyFunc.
 type loadManyFunc[V any] func(ctx context.Context, keys []string) (map[string]V, error)
 
-// batchLoaderOf is loaderOf for batches.
-func batchLoaderOf[V any](load loadManyFunc[V]) readthrough.BatchLoader {
+// typedBatchLoaderOf is typedLoaderOf for batches.
+func typedBatchLoaderOf[V any](load loadManyFunc[V]) readthrough.BatchLoader {
 	if load == nil {
 		return nil
 	}
@@ -70,8 +70,8 @@ func (load loadManyFunc[V]) LoadMany(ctx context.Context, keys []string) (map[st
 	return erased.OfMap(items), err
 }
 
-// eraseChange adapts the function that the user passes to Update, so that it takes and returns erased.Value.
-func eraseChange[V any](change func(V, bool) (V, error)) write.Change {
+// typedChangeOf adapts the function that the user passes to Update, so that it takes and returns erased.Value.
+func typedChangeOf[V any](change func(V, bool) (V, error)) write.Change {
 	return func(current erased.Value, exists bool) (erased.Value, error) {
 		next, err := change(erased.As[V](current), exists)
 		return erased.Of(&next), err

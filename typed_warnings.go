@@ -77,8 +77,8 @@ func (c *client) isUnderPrefix(key string) bool {
 	for range c.node.Caches.Holders(key) {
 		return true
 	}
-	isItem := func(t *tagged) bool { return strings.HasPrefix(key, t.prefix()) }
-	return len(c.node.Caches.All()) == 0 || slices.ContainsFunc(c.taggedCaches(), isItem)
+	isItem := func(t *typedTagged) bool { return strings.HasPrefix(key, t.prefix()) }
+	return len(c.node.Caches.All()) == 0 || slices.ContainsFunc(c.TaggedCaches(), isItem)
 }
 
 // warnOfMistakenPrefix logs that InvalidatePrefix probably deletes nothing. It omits the prefix, which may contain a
@@ -104,7 +104,7 @@ func (c *client) warnOfMistakenPrefix(prefix string) {
 func lacksScope(ctx context.Context) bool { return deferral.InRun() && !deferral.Of(ctx).IsOpen() }
 
 // checkScope warns if an invalidation of this cache lacks its scope.
-func (c *cache) checkScope(ctx context.Context) {
+func (c *typedCache) checkScope(ctx context.Context) {
 	if lacksScope(ctx) {
 		c.client.warnOfMissingScope(&c.member.entry)
 	}
@@ -115,7 +115,7 @@ func (c *client) checkScope(ctx context.Context, keys ...string) {
 	if !lacksScope(ctx) {
 		return
 	}
-	taggedCaches := c.taggedCaches()
+	taggedCaches := c.TaggedCaches()
 	for _, key := range keys {
 		for entry := range c.node.Caches.Holders(key) {
 			c.warnOfMissingScope(entry)

@@ -62,11 +62,11 @@ func (m *member) newWriter(client *client, config erasedConfig, role tagRole) *w
 	return w
 }
 
-func (c *cache) set(ctx context.Context, key string, value erased.Value, o write.Options) error {
+func (c *typedCache) Set(ctx context.Context, key string, value erased.Value, o write.Options) error {
 	return c.writes.Set(ctx, key, value, o)
 }
 
-func (c *cache) setMany(ctx context.Context, items map[string]erased.Value, o write.Options) error {
+func (c *typedCache) SetMany(ctx context.Context, items map[string]erased.Value, o write.Options) error {
 	keys, values := split(items)
 	return c.writes.SetMany(ctx, keys, values, o)
 }
@@ -76,15 +76,15 @@ func split(items map[string]erased.Value) (keys []string, values []erased.Value)
 	return keys, lists.Map(keys, func(key string) erased.Value { return items[key] })
 }
 
-func (c *cache) update(ctx context.Context, key string, change write.Change, o write.Options) (erased.Value, error) {
+func (c *typedCache) Update(ctx context.Context, key string, change write.Change, o write.Options) (erased.Value, error) {
 	return c.writes.Update(ctx, key, change, o)
 }
 
-func (c *cache) touch(ctx context.Context, key string, o write.Options) error {
+func (c *typedCache) Touch(ctx context.Context, key string, o write.Options) error {
 	return c.writes.Touch(ctx, key, o)
 }
 
-func (c *cache) deleteMany(ctx context.Context, keys []string) error {
+func (c *typedCache) DeleteMany(ctx context.Context, keys []string) error {
 	// Remove may commit by itself, and has its own warning. The inner caches of a Tagged defer nothing.
 	if c.writes.Remove == nil && c.writes.Defer != nil {
 		c.checkScope(ctx)
@@ -92,7 +92,7 @@ func (c *cache) deleteMany(ctx context.Context, keys []string) error {
 	return c.writes.Delete(ctx, keys)
 }
 
-func (c *cache) invalidate(ctx context.Context, keys []string) error {
+func (c *typedCache) Invalidate(ctx context.Context, keys []string) error {
 	c.checkScope(ctx)
 	return c.writes.Invalidate(ctx, keys)
 }
