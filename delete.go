@@ -33,7 +33,7 @@ func (c *Cache[V]) DeleteMany(ctx context.Context, keys []string) error {
 // [ErrUnavailable]. The node does not repeat a failed Clear, unlike [Client.InvalidatePrefix]. Clear fails inside
 // [DeferInvalidations].
 func (c *Cache[V]) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
-	return c.core.Clear(ctx, options)
+	return c.core.Clear(ctx, typedBulkOptions(options))
 }
 
 // BulkOptions limit the rate of Warm and Clear, so that these calls do not overload Redis or the database.
@@ -63,8 +63,10 @@ type BulkOptions struct {
 // Invalidate and Delete cost less, but leave two things behind. One is the fail-safe values on other nodes, if the
 // cache has no FailSafe on this node. The other is unreachable items of a Tagged cache under earlier generations of
 // their tags, which stay in Redis until they expire. To delete those, Forget scans all keys of each server.
+//
+//go:noinline
 func (c *Client) Forget(ctx context.Context, keys ...string) error {
-	return c.core.Forget(ctx, keys...)
+	return cachesOf(c).Forget(ctx, keys)
 }
 
 // Flush empties L1 on this node, for all caches. With Options.Bus it does so on every node. Use Flush when you cannot

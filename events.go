@@ -42,5 +42,25 @@ type Event struct {
 //
 // While there is a subscriber, each hit costs a lock and a clock reading. Otherwise events cost a hit nothing.
 func (c *Cache[V]) Events(ctx context.Context, buffer int) <-chan Event {
-	return c.core.events(ctx, buffer)
+	return subscribe(ctx, c.core, buffer)
 }
+
+func subscribe(ctx context.Context, core typedCore, buffer int) <-chan Event {
+	events := make(eventChannel, max(buffer, 1))
+	core.Subscribe(ctx, events)
+	return events
+}
+
+// An eventChannel implements typedSubscriber.
+type eventChannel chan Event
+
+func (c eventChannel) Offer(e typedEvent) (accepted bool) {
+	select {
+	case c <- Event{Kind: EventKind(e.Kind), Key: e.Key, Cause: e.Cause, Err: e.Err, At: e.At}:
+		return true
+	default:
+		return false
+	}
+}
+
+func (c eventChannel) Close() { close(c) }

@@ -13,7 +13,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
-	"github.com/go-nearcache/nearcache/internal/cache/tags"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -21,7 +20,7 @@ import (
 // Explain reports what L1 and Redis hold for a key. It changes nothing and never loads. If ctx has ended, it looks only
 // at L1.
 func (c *Cache[V]) Explain(ctx context.Context, key string) Explanation {
-	return c.core.explain(ctx, key)
+	return explain(ctx, c.core, key)
 }
 
 // An Explanation says where an item is stored and why. It is for people to print or to inspect in a debugger.
@@ -90,31 +89,38 @@ type RemoteExplanation struct {
 	Err      error         // why Redis did not answer
 }
 
-func (c *typedCache) explain(ctx context.Context, key string) Explanation {
-	return c.member.explain(ctx, key)
+// explain must not be inlined, or the user's package would compile the types inside a cache: see typedCore.
+//
+//go:noinline
+func explain(ctx context.Context, core typedCore, key string) Explanation {
+	if tagged, ok := core.(*typedTagged); ok {
+		return explainTagged(ctx, tagged, key)
+	}
+	return explainPlain(ctx, core.(*typedCache), key)
 }
 
-func (t *typedTagged) explain(ctx context.Context, key string) Explanation {
-	location, err := t.index.Locate(ctx, key, tags.Reader{Options: readthrough.Options{Flags: readthrough.NoStore}})
+func explainTagged(ctx context.Context, tagged *typedTagged, key string) Explanation {
+	items, location, err := tagged.Locate(ctx, key)
 	if err != nil {
 		return Explanation{Key: key, Remote: RemoteExplanation{Err: err}}
 	}
-	e := t.items.member.explain(ctx, location)
-	e.Tags = t.index.Tags(key)
+	e := explainPlain(ctx, items, location)
+	e.Tags = tagged.Tags(key)
 	return e
 }
 
-func (m *member) explain(ctx context.Context, key string) Explanation {
-	hash, s := m.View.Key(key), m.Node.Servers.Of(m.Keys.Prefix, key)
+func explainPlain(ctx context.Context, cache *typedCache, key string) Explanation {
+	p := cache.Reads
+	hash, s := p.View.Key(key), p.Node.Servers.Of(p.Keys.Prefix, key)
 	e := Explanation{
-		Key:           m.Keys.Full(key),
-		Link:          linkStatsOf(m.Node, s),
-		LastRejection: (*Rejection)(m.Rejections.Of(hash)),
+		Key:           p.Keys.Full(key),
+		Link:          linkStatsOf(p.Node, s),
+		LastRejection: (*Rejection)(p.Rejections.Of(hash)),
 	}
-	e.LastStale = (*StaleAnswer)(m.StaleAnswers.Of(hash))
-	e.Bypass, e.Untracked = Bypass(m.Bypass()), m.Flags()&readthrough.Untracked != 0
-	if found, info, ok := m.View.PeekValue(hash); ok {
-		notBefore := m.Query(context.Background(), readthrough.Options{}).NotBefore
+	e.LastStale = (*StaleAnswer)(p.StaleAnswers.Of(hash))
+	e.Bypass, e.Untracked = Bypass(cache.Bypass()), p.Flags()&readthrough.Untracked != 0
+	if found, info, ok := p.View.PeekValue(hash); ok {
+		notBefore := p.Query(context.Background(), readthrough.Options{}).NotBefore
 		fresh, bypassed := found.L1Only || s.Degraded() || s.Shard.AsOf() >= notBefore, notBefore == localcache.Never
 		usable := !bypassed && info.State == localcache.Servable && !found.Outdated(max(notBefore, s.LastFence()))
 		e.Local = LocalExplanation{
@@ -123,17 +129,17 @@ func (m *member) explain(ctx context.Context, key string) Explanation {
 			Late:     found.L1Only && !found.Missing,
 			Info:     info,
 		}
-		servesStale := m.Node.Rules.OnDisconnect == readpolicy.ServeStale && !s.Shard.Live() &&
-			e.Link.Staleness <= m.Node.Rules.StaleLimit
+		servesStale := p.Node.Rules.OnDisconnect == readpolicy.ServeStale && !s.Shard.Live() &&
+			e.Link.Staleness <= p.Node.Rules.StaleLimit
 		e.Local.Stale = servesStale && !fresh && usable
 	}
-	if last, ok := m.View.LastInvalidation(hash); ok {
+	if last, ok := p.View.LastInvalidation(hash); ok {
 		e.LastInvalidation = &Invalidation{Cause: last.Cause, At: last.At.Time()}
 	}
-	if e.Remote.Err = cmp.Or(m.Check(key), background.Cause(ctx)); e.Remote.Err != nil {
+	if e.Remote.Err = cmp.Or(p.Check(key), background.Cause(ctx)); e.Remote.Err != nil {
 		return e
 	}
-	reply := m.Node.Remote.Fetch(ctx, e.Key)
+	reply := p.Node.Remote.Fetch(ctx, e.Key)
 	e.Refusals = refusals(s.Send.Refusals.Active())
 	e.Remote = RemoteExplanation{
 		Present:  reply.State == l2.Held,

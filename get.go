@@ -164,5 +164,5 @@ func (c *Cache[V]) GetManyFunc(
 // the others. The error then joins a KeyError for each of the first hundred. A batch that L1 lacks costs a fence, and a
 // loaded item one more read of Redis. With Config.LoadPerCall, Warm skips the items that Redis lacks.
 func (c *Cache[V]) Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
-	return c.core.Warm(ctx, keys, options)
+	return c.core.Warm(ctx, keys, typedBulkOptions(options))
 }

@@ -307,7 +307,7 @@ func manyByKey[K comparable, V any](
 		loader = load
 	}
 	core, clone := cache.parts()
-	found, err := typedReadByPosition(ctx, core, texts, loader, options)
+	found, err := typedReadByPosition(ctx, core, texts, loader, readOptions(options))
 	items := make(map[K]V, found.Count)
 	for i, key := range keys {
 		if clone != nil {

@@ -104,8 +104,8 @@ func saysNoRows(err error) bool {
 	return reflect.TypeOf(err) == sentinelType && slices.Contains(noRowsTexts, err.Error())
 }
 
-// withErrNotFound makes an error that reports Config.NotFound match ErrNotFound too.
-func (a *absence) withErrNotFound(err error) error {
+// WithErrNotFound makes an error that reports Config.NotFound match ErrNotFound too.
+func (a *absence) WithErrNotFound(err error) error {
 	if a.isOwn(err) && !errors.Is(err, ErrNotFound) {
 		return &twoErrors{err, ErrNotFound}
 	}
@@ -216,7 +216,7 @@ func (a *absence) unambiguous(err error, keys int) error {
 	if a.mixesFailure(err, keys) {
 		return notAnAbsence{err, a.own}
 	}
-	return a.withErrNotFound(err)
+	return a.WithErrNotFound(err)
 }
 
 // errorfType is the type of fmt.Errorf with several %w. Such an error describes one event, as in "not found: no rows".

@@ -121,10 +121,10 @@ func (b Bypass) String() string {
 // SetBypass applies b to all reads of this cache on this node, until the next call of this method or of
 // [Client.SetBypass]. 0 ends the bypass, and unknown flags are ignored. Use it during an incident, or to measure what a
 // tier is worth.
-func (c *Cache[V]) SetBypass(b Bypass) { c.core.SetBypass(b) }
+func (c *Cache[V]) SetBypass(b Bypass) { c.core.SetBypass(uint8(b)) }
 
 // Bypass returns the tiers that reads of this cache skip on this node.
-func (c *Cache[V]) Bypass() Bypass { return c.core.Bypass() }
+func (c *Cache[V]) Bypass() Bypass { return Bypass(c.core.Bypass()) }
 
 // SetBypass is [Cache.SetBypass] for the named cache. An empty name means all current and future caches of the client.
 // That includes the drop-in clients, whose name is "rueidis". They ignore BypassRedis. With Options.Bus it reaches

@@ -11,10 +11,18 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-func (c *typedCache) Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
+// typedBulkOptions are nearcache.BulkOptions.
+type typedBulkOptions struct {
+	KeysPerSecond int
+	Progress      func(done int)
+}
+
+// Warm reads items into L1, in paced batches.
+func (c *typedCache) Warm(ctx context.Context, keys iter.Seq[string], options typedBulkOptions) error {
 	pause, err := options.pacer(c.Name())
 	if err != nil {
 		return err
@@ -25,12 +33,12 @@ func (c *typedCache) Warm(ctx context.Context, keys iter.Seq[string], options Bu
 	failed := func() error { return c.joinFailures(c.withUserKeys(listed), unlisted) }
 	for batch := range lists.Batches(keys, readthrough.MaxBatch) {
 		if err := background.Cause(ctx); err != nil {
-			return errors.Join(failed(), c.member.errors.Masked(err))
+			return errors.Join(failed(), c.writes.Errors.Masked(err))
 		}
 		for _, failure := range c.Reads.Warm(ctx, batch) {
 			switch {
-			case errors.Is(failure.Err, ErrClosed):
-				return errors.Join(failed(), ErrClosed)
+			case errors.Is(failure.Err, errs.ErrClosed):
+				return errors.Join(failed(), errs.ErrClosed)
 			case len(listed) < maxListed:
 				listed = append(listed, failure)
 			default:
@@ -38,13 +46,14 @@ func (c *typedCache) Warm(ctx context.Context, keys iter.Seq[string], options Bu
 			}
 		}
 		if err := pause(ctx, len(batch), true); err != nil {
-			return errors.Join(failed(), c.member.errors.Masked(err))
+			return errors.Join(failed(), c.writes.Errors.Masked(err))
 		}
 	}
 	return failed()
 }
 
-func (c *typedCache) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
+// Clear deletes every Redis key under the prefix, in paced batches.
+func (c *typedCache) Clear(ctx context.Context, options typedBulkOptions) (removed int64, err error) {
 	p := c.Reads
 	pause, err := options.pacer(c.Name())
 	if err = cmp.Or(err, p.Lifetime.Err(), refuseScan(ctx, "Clear")); err != nil {
@@ -52,7 +61,7 @@ func (c *typedCache) Clear(ctx context.Context, options BulkOptions) (removed in
 	}
 	if p.Node.NoRedis {
 		return 0, fmt.Errorf("%w: cache %q: Clear needs Redis: use Client.Flush, which empties L1 on all nodes",
-			ErrNoRedis, c.Name())
+			errs.ErrNoRedis, c.Name())
 	}
 	c.checkScope(ctx)
 	removed, err = p.Node.Deleter.Clear(ctx, p.Keys.Prefix, pause)
@@ -60,7 +69,7 @@ func (c *typedCache) Clear(ctx context.Context, options BulkOptions) (removed in
 }
 
 // pacer returns a function that reports a batch and, if more follow, waits until the next one is due.
-func (o BulkOptions) pacer(cache string) (func(ctx context.Context, keys int, more bool) error, error) {
+func (o typedBulkOptions) pacer(cache string) (func(ctx context.Context, keys int, more bool) error, error) {
 	const defaultRate, maxRate = 10_000, 10_000_000
 	rate := cmp.Or(o.KeysPerSecond, defaultRate)
 	if rate < 0 || rate > maxRate {

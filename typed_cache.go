@@ -2,139 +2,204 @@ package nearcache
 
 import (
 	"context"
-	"log/slog"
+	"sync/atomic"
 	"unsafe"
 
+	"github.com/go-nearcache/nearcache/internal/cache/audit"
+	"github.com/go-nearcache/nearcache/internal/cache/deferral"
+	"github.com/go-nearcache/nearcache/internal/cache/failsafe"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
-	"github.com/go-nearcache/nearcache/internal/cache/tags"
-	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/cache/refresh"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
+	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// typedCache implements typedCore for a Cache.
+// A typedCache is a nearcache.Cache without its value type. It joins the read path, the write path and the optional
+// features of one prefix.
 type typedCache struct {
 	Reads  *readthrough.Pipeline
 	writes *write.Writer
-	member *member
-	client *client
+	client *typedClient
+
+	entry  node.Cache // what the node knows of the cache
+	member member     // what the node calls
+	feed   feed
+
+	Counts   typedCounts
+	Shadows  bool            // Config.Shadow is on
+	lastGood *failsafe.Store // nil without Config.FailSafe
+	hot      *refresh.Hot    // nil without Config.RefreshInvalidated
+
+	userPrefix  string      // Config.Prefix as the user has set it; the inner caches of a typedTagged have longer ones
+	loaderNoted atomic.Bool // noteMiss has advised to set Config.Load, or a write has made that advice needless
+
+	// Only the inner caches of a typedTagged have these fields: see tagged.go.
+	itemsOf        *typedTagged                                      // nil for the cache of the generations
+	beforeEviction func(key string, cause localcache.Cause)          // gets each invalidation
+	worthRereading func(ctx context.Context, keys []string) []string // filters the keys of RefreshInvalidated
+}
+
+// typedCounts are the counters of the features. Those of reads are in the readthrough.Pipeline.
+type typedCounts struct {
+	Rereads    atomic.Uint64 // keys that RefreshInvalidated has reread
+	Refused    atomic.Uint64 // refreshes and rereads that a limit has prevented
+	EventsLost atomic.Uint64
+
+	Verified, Shadowed audit.Counts
 }
 
 // emptyCacheBytes is the memory of a cache's own structs, which counts towards Options.MaxBytes. The cache's handles on
 // the shared L1 (localcache.View) are counted separately. TestManyCachesAreSmall measures it.
 const emptyCacheBytes = 1500 +
-	int64(unsafe.Sizeof(readthrough.Pipeline{})+unsafe.Sizeof(member{})+unsafe.Sizeof(write.Writer{}))
+	int64(unsafe.Sizeof(typedCache{})+unsafe.Sizeof(readthrough.Pipeline{})+unsafe.Sizeof(write.Writer{}))
 
-// open validates the config, assembles the cache and registers it with the client.
-func (c *typedCache) open(client *client, config erasedConfig, role tagRole) error {
-	if client == nil {
-		return errs.NilClient(config.Name)
+// typedOpen makes a cache from a valid config, and registers it with the node.
+func typedOpen(client *typedClient, config typedConfig) (typedCore, error) {
+	c := &typedCache{userPrefix: config.Prefix}
+	err := c.open(client, config, func() {
+		c.Reads.Missed = c.noteMiss
+		c.writes.Check = c.checkWrite
+		c.writes.Defer = c.deferKeys
+		c.writes.IsChanged = c.isChanged
+	})
+	if err != nil {
+		return nil, err
 	}
-	config = config.withDefaults()
-	if err := validateConfig(config, client.options); err != nil {
-		return err
-	}
-	if client.options.Testing.ImitateRedis { // refreshes need Redis, so items just expire instead
-		config.RefreshAhead, config.StaleWhileRevalidate = 0, 0
-	}
-	if config.isJSON && client.options.encodes() {
-		if err := valuecodec.CheckJSON(config.valueType); err != nil {
-			return errs.Config(config.Name, "Codec", "not set",
-				"is required for types that JSON cannot decode: "+err.Error())
-		}
-	}
-	n := client.node
+	c.warnOfMistakenPrefix()
+	return c, nil
+}
+
+// open assembles the cache and registers it. It calls adapt last, before the node can reach the cache. adapt sets what
+// differs between a plain cache and the inner caches of a typedTagged.
+func (c *typedCache) open(client *typedClient, config typedConfig, adapt func()) error {
+	n := client.Node
 	if n.Closed() {
-		return ErrClosed
+		return errs.ErrClosed
 	}
 	// Without a loader, L1 caches not-found results for keys that Redis does not hold. While a cluster slot migrates,
 	// such a result can become stale without an invalidation, so the heartbeats must watch for migrations.
-	if config.NegativeTTL > 0 && !config.loads() {
+	if config.NegativeTTL > 0 && !config.Reloads() {
 		n.Servers.KeepMissingKeys()
 	}
-	keys := keycodec.Space{Cache: config.Name, Prefix: config.Prefix}
-	if role.items != nil {
-		keys.Hidden = tags.LocationBytes
-	}
-	m := &member{entry: node.Cache{Name: config.Name, Prefix: config.Prefix}, tagged: role.items}
-	m.errors = errorsOf(config.NotFound)
-	m.entry.LoaderInfo.Configured = config.loads() || role.generations
-	m.entry.LoaderInfo.Reloads = config.loads() || role.itemsLoad
-	m.entry.Member = m
-	m.entry.Typed = m
-	err := n.Caches.Register(&m.entry, func() {
+	c.client = client
+	c.entry = node.Cache{Name: config.Name, Prefix: config.Prefix, Member: &c.member, Typed: &c.member}
+	c.entry.LoaderInfo.Configured = config.Reloads()
+	c.entry.LoaderInfo.Reloads = config.Reloads()
+	err := n.Caches.Register(&c.entry, func() {
 		n.Local.Reserve(emptyCacheBytes)
-		m.Pipeline = newPipeline(client, config, keys, m)
-		m.attach(client, config, role)
-		*c = typedCache{Reads: m.Pipeline, writes: m.newWriter(client, config, role), member: m, client: client}
-		if !role.generations && role.items == nil { // a Tagged records the user's keys and tags instead
-			c.writes.Defer = c.deferKeys
-			c.writes.IsChanged = c.isChanged
-		} else if role.items != nil {
-			c.writes.IsChanged = role.items.isChanged
-		}
+		c.Reads = c.newPipeline(config)
+		c.member = member{Pipeline: c.Reads, cache: c}
+		c.attachFeatures(config)
+		c.writes = c.newWriter(config)
+		adapt()
 	})
 	if err != nil {
 		return err
 	}
-	m.Codec.WarnOfType()
-	if m.entry.LoaderInfo.Reloads {
-		m.Codec.WarnOfOneof()
-	}
-	if !role.generations && !n.NoRedis {
-		n.WarnOfAllKeys(config.Prefix, slog.String("cache", config.Name))
-	}
-	if !role.generations {
-		n.WarnOfPattern(m.feed.itemPrefix, slog.String("cache", config.Name))
+	c.Reads.Codec.WarnOfType()
+	if c.entry.LoaderInfo.Reloads {
+		c.Reads.Codec.WarnOfOneof()
 	}
 	return nil
 }
 
-// newPipeline makes the read path of a cache.
-func newPipeline(client *client, config erasedConfig, keys keycodec.Space, m *member) *readthrough.Pipeline {
-	n := client.node
+// newPipeline makes the read path.
+func (c *typedCache) newPipeline(config typedConfig) *readthrough.Pipeline {
+	n := c.client.Node
+	keys := keycodec.Space{Cache: config.Name, Prefix: config.Prefix, Hidden: config.hiddenKeyBytes}
 	return readthrough.New(readthrough.Config{
 		Node:               n,
 		Lifetime:           n.NewLifetime(config.Name),
 		Keys:               keys,
-		Describe:           describeFailure,
-		Errors:             m.errors,
-		Values:             config.values,
-		Codec:              codecOf(config, keys, client.options),
-		Expiry:             expiryOf(config, m),
-		Load:               config.loader,
-		LoadMany:           config.batchLoader,
+		Errors:             config.Errors,
+		Values:             config.Values.records,
+		Codec:              c.newCodec(config, keys),
+		Expiry:             c.newExpiry(config),
+		Load:               config.Load,
+		LoadMany:           config.LoadMany,
 		LoadPerCall:        config.LoadPerCall,
 		LoadTimeout:        config.LoadTimeout,
 		SoftTimeout:        config.FailSafe.SoftTimeout,
 		SourceLag:          config.SourceLag,
 		MaxConcurrentLoads: config.MaxConcurrentLoads,
 		MaxOrphanedLoads:   config.MaxOrphanedLoads,
-		TraceKeys:          client.options.TraceKeys,
+		TraceKeys:          c.client.TraceKeys,
 		NoMarkers:          config.NoMarkers && !n.NoRedis,
 	})
 }
 
+// newWriter makes the write path, which shares the codec and the TTLs of the read path.
+func (c *typedCache) newWriter(config typedConfig) *write.Writer {
+	n, p := c.client.Node, c.Reads
+	w := &write.Writer{
+		Node:          n,
+		Keys:          p.Keys,
+		Codec:         p.Codec,
+		Expiry:        p.Expiry,
+		Redis:         n.Remote,
+		Leases:        &n.Remote.Leases,
+		Tombstones:    &n.Remote.Tombstones,
+		Work:          &n.Work,
+		Reads:         p,
+		Pushes:        &n.Pushes,
+		LoaderInfo:    &c.entry.LoaderInfo,
+		Errors:        config.Errors,
+		Check:         p.Check,
+		Read:          p.ForUpdate,
+		TraceParent:   n.Telemetry.TraceParent,
+		DeferredKeys:  deferredKeys{c.client},
+		Store:         config.Store,
+		Remove:        config.Remove,
+		Logger:        n.Logger,
+		NoRedis:       n.NoRedis,
+		LoadPerCall:   config.LoadPerCall,
+		LoadTimeout:   config.LoadTimeout,
+		LeaseTTL:      p.LeaseTTL(),
+		RemoteTimeout: n.RemoteTimeout,
+		HasSourceLag:  config.SourceLag > 0,
+	}
+	if config.Store != nil {
+		w.Read = func(ctx context.Context, key string) (erased.Value, bool, l2.Reply, error) {
+			changed := deferral.Holding(ctx).Has(w.DeferredKeys, p.Keys.Full(key))
+			return p.ForStore(ctx, key, &w.Contexts, changed)
+		}
+	}
+	if config.RequestScoped {
+		w.Contexts.ScopeToCalls()
+	}
+	return w
+}
+
+// typedOf returns the typedCache behind an entry of the node, or nil for the drop-in client.
+func typedOf(entry *node.Cache) *typedCache {
+	if m, ok := entry.Member.(*member); ok {
+		return m.cache
+	}
+	return nil
+}
+
+// Name returns Config.Name.
 func (c *typedCache) Name() string { return c.Reads.Keys.Cache }
 
-func (c *typedCache) Bypass() Bypass { return Bypass(c.member.Bypass()) }
-
-func (c *typedCache) SetBypass(b Bypass) { c.member.SetBypass(uint8(b)) }
-
+// Close ends the cache, and frees its name and prefix.
 func (c *typedCache) Close(ctx context.Context) error { return c.shutDown(ctx, c.Reads.Keys.Prefix) }
 
-// shutDown implements Close. It tries once to deliver the pending invalidations under the prefixes.
+// shutDown is Close with one attempt to deliver the pending invalidations under each of the prefixes.
 func (c *typedCache) shutDown(ctx context.Context, prefixes ...string) error {
-	m := c.member
-	m.Set(readthrough.Closed, true)
-	m.Node.Inputs.Bypass(m.Keys.Prefix)
-	return m.Lifetime.Close(ctx, func() {
-		m.Shutdown()
-		m.Node.Caches.Unregister(&m.entry)
-		m.Node.Local.Reserve(-emptyCacheBytes)
-		m.Close()
-		m.lastGood.Close()
-	}, prefixes...)
+	n := c.client.Node
+	c.Reads.Set(readthrough.Closed, true)
+	n.Inputs.Bypass(c.Reads.Keys.Prefix)
+	release := func() {
+		c.feed.close()
+		n.Caches.Unregister(&c.entry)
+		n.Local.Reserve(-emptyCacheBytes)
+		c.Reads.Close()
+		c.lastGood.Close()
+	}
+	return c.Reads.Lifetime.Close(ctx, release, prefixes...)
 }

@@ -13,37 +13,42 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-func codecOf(c erasedConfig, keys keycodec.Space, options Options) *valuecodec.Codec {
+// This file guards the user's codec and Config.Entry, which may panic or return a nil pointer as an error. Package
+// readthrough guards loaders, and package write guards Config.Store and Config.Remove.
+
+func (c *typedCache) newCodec(config typedConfig, keys keycodec.Space) *valuecodec.Codec {
+	values := config.Values
 	return &valuecodec.Codec{
 		Keys:       keys,
-		Type:       c.valueType,
-		Version:    c.Version,
-		MaxBytes:   c.MaxValueBytes,
-		Logger:     options.Logger,
-		Marshal:    safeConvert("Encode", c.Codec.Encode),
-		Unmarshal:  c.decoder(),
-		JSON:       c.unwrapJSON,
-		Default:    c.isJSON,
-		Borrows:    c.unwrapJSON == nil && c.valueType.Kind() != reflect.String,
-		Unused:     !options.encodes(),
-		CompareAll: options.Testing.CompareValues,
+		Type:       values.Type,
+		Version:    config.Version,
+		MaxBytes:   config.MaxValueBytes,
+		Logger:     c.client.Node.Logger,
+		Marshal:    guardCodec(config.Errors, "Encode", values.Encode),
+		Unmarshal:  guardDecode(config),
+		JSON:       values.unwrapJSON,
+		Default:    values.IsDefaultCodec,
+		Borrows:    values.unwrapJSON == nil && values.Type.Kind() != reflect.String,
+		Unused:     !c.client.Encodes,
+		CompareAll: c.client.CompareValues,
 	}
 }
 
-// decoder returns a Decode that does not panic, and whose error also matches ErrNotFound if it matches Config.NotFound.
-func (c erasedConfig) decoder() func([]byte) (erased.Value, error) {
-	decode := safeConvert("Decode", c.Codec.Decode)
-	if c.NotFound == nil {
+// guardDecode is guardCodec for Decode, whose error must also match ErrNotFound if it matches Config.NotFound.
+func guardDecode(config typedConfig) func([]byte) (erased.Value, error) {
+	public := config.Errors
+	decode := guardCodec(public, "Decode", config.Values.Decode)
+	if config.NotFound == nil {
 		return decode
 	}
-	absence := absenceOf(c.NotFound)
 	return func(data []byte) (erased.Value, error) {
 		value, err := decode(data)
-		return value, absence.withErrNotFound(err)
+		return value, public.WithErrNotFound(err)
 	}
 }
 
-func safeConvert[From, To any](name string, convert func(From) (To, error)) func(From) (To, error) {
+// guardCodec returns a function of the codec that returns an error in place of a panic.
+func guardCodec[From, To any](public typedErrors, name string, convert func(From) (To, error)) func(From) (To, error) {
 	return func(from From) (to To, err error) {
 		defer func() {
 			if r := recover(); r != nil {
@@ -51,45 +56,44 @@ func safeConvert[From, To any](name string, convert func(From) (To, error)) func
 			}
 		}()
 		to, err = convert(from)
-		return to, safeError(err)
+		return to, public.Safe(err)
 	}
 }
 
-// expiryOf is not a method, or the user's package would compile the types inside a member: see typedCore.
-func expiryOf(c erasedConfig, m *member) *expiry.Policy {
+func (c *typedCache) newExpiry(config typedConfig) *expiry.Policy {
 	return &expiry.Policy{
-		TTL:                  c.TTL,
-		LocalTTL:             c.LocalTTL,
-		NegativeTTL:          c.NegativeTTL,
-		StaleWhileRevalidate: c.StaleWhileRevalidate,
-		Jitter:               c.Jitter,
-		RefreshAhead:         c.RefreshAhead,
-		Entry:                safeEntry(m, c.Entry),
+		TTL:                  config.TTL,
+		LocalTTL:             config.LocalTTL,
+		NegativeTTL:          config.NegativeTTL,
+		StaleWhileRevalidate: config.StaleWhileRevalidate,
+		Jitter:               config.Jitter,
+		RefreshAhead:         config.RefreshAhead,
+		Entry:                c.guardEntry(config.Entry),
 	}
 }
 
-// safeEntry adapts Config.Entry, or returns nil without one. The adapter also warns of a TTL without a unit.
-func safeEntry(
-	m *member, entry func(string, erased.Value) EntryOptions,
+// guardEntry adapts Config.Entry, or returns nil without one. The adapter also warns of a TTL without a unit.
+func (c *typedCache) guardEntry(
+	entry func(string, erased.Value) expiry.Entry,
 ) func(string, erased.Value) (expiry.Entry, error) {
 	if entry == nil {
 		return nil
 	}
-	return func(key string, value erased.Value) (e expiry.Entry, err error) {
+	return func(key string, value erased.Value) (_ expiry.Entry, err error) {
 		defer func() {
 			if r := recover(); r != nil {
-				err = panicked("Config.Entry", usercode.Caught(r))
+				err = c.writes.Errors.Panicked("Config.Entry", usercode.Caught(r))
 			}
 		}()
-		key = m.Keys.User(key)
+		key = c.Reads.Keys.User(key)
 		options := entry(key, value)
-		isSuspect := (lacksUnit(options.TTL) || lacksUnit(options.LocalTTL)) && m.MayWarn(readthrough.UnitlessTTL)
+		isSuspect := (lacksUnit(options.TTL) || lacksUnit(options.LocalTTL)) && c.Reads.MayWarn(readthrough.UnitlessTTL)
 		// A value may really be in its last millisecond. A second call then returns another TTL.
 		if isSuspect && entry(key, value) == options {
-			m.WarnOnce(readthrough.UnitlessTTL, "nearcache: Config.Entry returns a TTL below 1 ms, "+
+			c.Reads.WarnOnce(readthrough.UnitlessTTL, "nearcache: Config.Entry returns a TTL below 1 ms, "+
 				"so the item is not cached: give the duration a unit, as in For(300 * time.Second)")
 		}
-		return expiry.Entry(options), nil
+		return options, nil
 	}
 }
 

@@ -9,11 +9,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
+// typedReadByPosition reads a batch for nearcache.Keyed, which needs no map by text.
 func typedReadByPosition(
-	ctx context.Context, core typedCore, keys []string, load readthrough.BatchLoader, options []ReadOption,
+	ctx context.Context, core typedCore, keys []string, load readthrough.BatchLoader, o readthrough.Options,
 ) (*typedByPosition, error) {
 	found := &typedByPosition{keys: keys, hits: make([]*readthrough.Record, len(keys))}
-	return found, core.GetMany(ctx, keys, load, readOptions(options), found)
+	return found, core.GetMany(ctx, keys, load, o, found)
 }
 
 // typedByPosition collects the items of a batch. Hits arrive in the order of the keys, so they need no map.
@@ -31,6 +32,7 @@ type typedCollected struct {
 	Value erased.Value
 }
 
+// Collect implements readthrough.Collector.
 func (b *typedByPosition) Collect(key string, hit *readthrough.Record, value erased.Value) {
 	b.Count++
 	if hit != nil {

@@ -9,12 +9,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
-// typedCore is a Cache or a Tagged without its value type.
+// A typedCore is a typedCache or a typedTagged, as the public types hold it.
 //
-// It keeps the builds of users short. Go compiles the methods of Cache again for each V, in each package that uses
-// it, so those methods only convert values. Go also compiles every generic type that it can reach from a Cache through
-// fields and method signatures, even unexported ones: ristretto, sync.Map and so on. An interface ends that search,
-// as long as its methods name only plain types. Package test/codesize checks both.
+// It keeps the builds of users short. Go compiles the methods of nearcache.Cache again for each value type, in each
+// package that uses it, so those methods only convert values. Go also compiles every generic type that it can reach
+// through fields and method signatures, even unexported ones: ristretto, sync.Map and so on. An interface ends that
+// search, as long as its methods name only plain types. Package test/codesize checks both.
 type typedCore interface {
 	Name() string
 	Close(ctx context.Context) error
@@ -27,7 +27,7 @@ type typedCore interface {
 		ctx context.Context, keys []string, load readthrough.BatchLoader, o readthrough.Options,
 		items readthrough.Collector,
 	) error
-	Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error
+	Warm(ctx context.Context, keys iter.Seq[string], options typedBulkOptions) error
 
 	Set(ctx context.Context, key string, value erased.Value, o write.Options) error
 	SetMany(ctx context.Context, items map[string]erased.Value, o write.Options) error
@@ -36,15 +36,14 @@ type typedCore interface {
 
 	DeleteMany(ctx context.Context, keys []string) error
 	Invalidate(ctx context.Context, keys []string) error
-	Clear(ctx context.Context, options BulkOptions) (removed int64, err error)
+	Clear(ctx context.Context, options typedBulkOptions) (removed int64, err error)
 
-	explain(ctx context.Context, key string) Explanation
-	events(ctx context.Context, buffer int) <-chan Event
-	Bypass() Bypass
-	SetBypass(b Bypass)
+	Subscribe(ctx context.Context, subscriber typedSubscriber)
+	Bypass() (flags uint8)
+	SetBypass(flags uint8)
 }
 
-// typedTaggedCore is a Tagged without its value type: see typedCore.
+// A typedTaggedCore is the typedCore of a typedTagged.
 type typedTaggedCore interface {
 	typedCore
 	InvalidateTags(ctx context.Context, tags []string) error

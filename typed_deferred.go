@@ -15,26 +15,28 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
+// This file connects the caches to the scopes of DeferInvalidations: see package deferral.
+
 // deferredKeys is the deferral.Target for Redis keys. All of a client's caches without tags share it, and so share
 // their round trips.
-type deferredKeys struct{ client *client }
+type deferredKeys struct{ client *typedClient }
 
 func (d deferredKeys) AppendSlots(slots []deferral.Slot, full string) []deferral.Slot {
-	for entry := range d.client.node.Caches.Holders(full) {
-		if m, ok := entry.Member.(*member); ok {
-			slots = append(slots, deferral.SlotOfKey(m.View.Key(full[len(entry.Prefix):])))
+	for entry := range d.client.Node.Caches.Holders(full) {
+		if cache := typedOf(entry); cache != nil {
+			slots = append(slots, deferral.SlotOfKey(cache.Reads.View.Key(full[len(entry.Prefix):])))
 		}
 	}
 	return slots
 }
 
 func (d deferredKeys) MaySendTwice(full string) bool {
-	_, ok := d.client.node.Remote.Caches.Repeatable(full)
+	_, ok := d.client.Node.Remote.Caches.Repeatable(full)
 	return ok
 }
 
 func (d deferredKeys) Deliver(ctx context.Context, keys []string, repeat bool) error {
-	remote := d.client.node.Remote
+	remote := d.client.Node.Remote
 	return d.client.deliverDeferred(func() error {
 		if repeat {
 			remote.ScheduleSecondDeletion(keys, 0)
@@ -45,14 +47,14 @@ func (d deferredKeys) Deliver(ctx context.Context, keys []string, repeat bool) e
 
 // deliverDeferred calls send unless the client is closed. It logs a failure that the node does not make up for, because
 // no caller gets the error.
-func (c *client) deliverDeferred(send func() error) error {
-	err := ErrClosed
-	if c.node.Begin() {
-		defer c.node.End()
+func (c *typedClient) deliverDeferred(send func() error) error {
+	err := errs.ErrClosed
+	if c.Node.Begin() {
+		defer c.Node.End()
 		err = send()
 	}
 	if errs.IsFinal(err) && c.deferredLossLog.Allow(time.Second) {
-		c.node.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelError,
+		c.Node.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelError,
 			"nearcache: an invalidation of DeferInvalidations is lost, so an old value may stay until its TTL ends",
 			slog.String("reason", reasonOfLoss(err)))
 	}
@@ -64,9 +66,9 @@ func reasonOfLoss(err error) string {
 	switch {
 	case errors.Is(err, errs.ErrLost):
 		return "too many invalidations are pending"
-	case errors.Is(err, ErrClosed):
+	case errors.Is(err, errs.ErrClosed):
 		return "the client or the cache is closed"
-	case errors.Is(err, ErrInvalidKey):
+	case errors.Is(err, errs.ErrInvalidKey):
 		return "a key names no valid item of its Tagged cache"
 	}
 	return "Redis or the bus has failed"
@@ -80,19 +82,13 @@ func (c *typedCache) deferKeys(ctx context.Context, keys ...string) bool {
 	return deferral.Record(ctx, deferredKeys{c.client}, lists.Map(keys, c.Reads.Keys.Full)...)
 }
 
-// deferKeys is cache.deferKeys for Redis keys, which may also name items of Tagged caches. It records nothing if the
-// call must fail.
-func (c *client) deferKeys(ctx context.Context, keys []string) bool {
-	if deferral.Of(ctx) == nil || checkRedisKeys(keys) != nil || c.node.Closed() {
+// deferKeys records Redis keys, which may also name items of tagged caches, and reports whether ctx has an open scope.
+// It records nothing if the call must fail.
+func (c *typedClient) deferKeys(ctx context.Context, keys []string) bool {
+	if deferral.Of(ctx) == nil || checkRedisKeys(keys) != nil || c.Node.Closed() {
 		return false
 	}
-	recorded := deferral.Record(ctx, deferredKeys{c}, keys...)
-	for _, t := range c.TaggedCaches() {
-		if items, _ := itemsOf(t, keys); recorded && len(items) > 0 {
-			recorded = deferral.Record(ctx, deferredItems{t}, items...) // the scope may have ended meanwhile
-		}
-	}
-	return recorded
+	return deferral.Record(ctx, deferredKeys{c}, keys...) && c.deferTaggedItems(ctx, keys)
 }
 
 // A changeCheck reports whether a scope has changed an item, which means that it has yet to invalidate that item. The

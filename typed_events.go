@@ -4,58 +4,72 @@ import (
 	"context"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
-	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-func (c *typedCache) events(ctx context.Context, buffer int) <-chan Event {
-	return c.member.feed.subscribe(ctx, buffer)
+// An typedEvent is a nearcache.Event.
+type typedEvent struct {
+	Kind       uint8
+	Key, Cause string
+	Err        error
+	At         time.Time
 }
 
-// A feed delivers the events of one cache to its subscribers and to InspectHandler. It implements readthrough.Events.
+// The kinds of events, with the values of nearcache.EventKind.
+const (
+	eventHit = iota
+	eventMiss
+	eventLoad
+	eventEvict
+	eventFlush
+)
+
+// A typedSubscriber receives the events of one cache. It must be comparable. Its methods are called one at a time.
+type typedSubscriber interface {
+	Offer(typedEvent) (accepted bool) // must not block
+	Close()                           // no further event follows
+}
+
+// A feed delivers the events of one cache to its subscribers, and its hits to InspectHandler. It implements
+// readthrough.Events.
 type feed struct {
-	keys     keycodec.Space
-	node     *node.Node
-	switches *readthrough.Switches
-	lost     atomic.Uint64
+	cache     *typedCache
+	hidesHits bool // from InspectHandler, because the keys are no items
 
-	itemPrefix string // the Config.Prefix that the user has set
-	ofTags     bool   // the cache holds a Tagged's tags, not items, so InspectHandler omits its hits
-
-	mu          sync.Mutex                 // guards the fields below, readthrough.Subscribed, and channel sends
-	subscribers map[chan Event]func() bool // each with the function that stops watching its context
+	mu          sync.Mutex                      // guards the fields below, readthrough.Subscribed, and the subscribers
+	subscribers map[typedSubscriber]func() bool // each with the function that stops watching its context
 	closed      bool
 }
 
-func (f *feed) subscribe(ctx context.Context, buffer int) <-chan Event {
-	events := make(chan Event, max(buffer, 1))
+// Subscribe passes the cache's events to a subscriber, until ctx ends or the cache closes.
+func (c *typedCache) Subscribe(ctx context.Context, subscriber typedSubscriber) {
+	f := &c.feed
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.closed {
-		close(events)
-		return events
+		subscriber.Close()
+		return
 	}
-	lists.Put(&f.subscribers, events, context.AfterFunc(ctx, func() {
+	stop := context.AfterFunc(ctx, func() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.remove(events)
-	}))
-	f.switches.Set(readthrough.Subscribed, true)
-	return events
+		f.remove(subscriber)
+	})
+	lists.Put(&f.subscribers, subscriber, stop)
+	c.Reads.Set(readthrough.Subscribed, true)
 }
 
 // remove ends a subscription unless it has ended. The caller holds the lock.
-func (f *feed) remove(events chan Event) {
-	if stop := f.subscribers[events]; stop != nil {
+func (f *feed) remove(subscriber typedSubscriber) {
+	if stop := f.subscribers[subscriber]; stop != nil {
 		stop()
-		close(events)
-		delete(f.subscribers, events)
-		f.switches.Set(readthrough.Subscribed, len(f.subscribers) > 0)
+		subscriber.Close()
+		delete(f.subscribers, subscriber)
+		f.cache.Reads.Set(readthrough.Subscribed, len(f.subscribers) > 0)
 	}
 }
 
@@ -63,43 +77,36 @@ func (f *feed) close() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.closed = true
-	for events := range f.subscribers {
-		f.remove(events)
+	for subscriber := range f.subscribers {
+		f.remove(subscriber)
 	}
 }
 
 func (f *feed) Hit(key string, absent bool) {
-	if !f.ofTags {
-		f.node.Watcher.Activity().Hit(f.itemPrefix, f.keys.User(key))
+	if p := f.cache.Reads; !f.hidesHits {
+		p.Node.Watcher.Activity().Hit(f.cache.userPrefix, p.Keys.User(key))
 	}
 	if absent {
-		f.send(EventHit, key, "", ErrNotFound)
+		f.send(eventHit, key, "", errs.ErrNotFound)
 	} else {
-		f.send(EventHit, key, "", nil)
+		f.send(eventHit, key, "", nil)
 	}
 }
 
-func (f *feed) Miss(key string)              { f.send(EventMiss, key, "", nil) }
-func (f *feed) Loaded(key string, err error) { f.send(EventLoad, key, "", err) }
+func (f *feed) Miss(key string)              { f.send(eventMiss, key, "", nil) }
+func (f *feed) Loaded(key string, err error) { f.send(eventLoad, key, "", err) }
 
-// itemKey converts the Redis key of a Tagged's item to Config.Prefix plus the user's key. It removes the generations,
-// the random numbers that stand for the item's tags: see Tagged.
-func (f *feed) itemKey(full string) string {
-	return f.itemPrefix + f.keys.User(full[len(f.keys.Prefix):])
-}
-
-func (f *feed) send(kind EventKind, key, cause string, err error) {
-	if f.switches.Flags()&readthrough.Subscribed == 0 {
+func (f *feed) send(kind uint8, key, cause string, err error) {
+	p := f.cache.Reads
+	if p.Flags()&readthrough.Subscribed == 0 {
 		return
 	}
-	event := Event{Kind: kind, Key: strings.Clone(f.keys.User(key)), Cause: cause, Err: err, At: time.Now()}
+	event := typedEvent{Kind: kind, Key: strings.Clone(p.Keys.User(key)), Cause: cause, Err: err, At: time.Now()}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for events := range f.subscribers {
-		select {
-		case events <- event:
-		default:
-			f.lost.Add(1)
+	for subscriber := range f.subscribers {
+		if !subscriber.Offer(event) {
+			f.cache.Counts.EventsLost.Add(1)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func (c *typedCache) GetItem(
 	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
 ) readthrough.Result {
 	if load != nil && o.MayLoad() {
-		c.member.entry.LoaderInfo.NoteGetFunc()
+		c.entry.LoaderInfo.NoteGetFunc()
 	}
 	p := c.Reads
 	hash := p.View.Key(key)
@@ -58,7 +58,7 @@ func (c *typedCache) GetMany(
 	items readthrough.Collector,
 ) error {
 	if load != nil && o.MayLoad() {
-		c.member.entry.LoaderInfo.NoteGetFunc()
+		c.entry.LoaderInfo.NoteGetFunc()
 	}
 	var failures []readthrough.Failure
 	if scope := deferral.Holding(ctx); scope != nil {
@@ -83,5 +83,16 @@ func (c *typedCache) joinFailures(failures []readthrough.Failure, unlisted int) 
 	if len(failures) == 0 {
 		return nil
 	}
-	return c.member.errors.JoinKeys(failures, unlisted)
+	return c.writes.Errors.JoinKeys(failures, unlisted)
+}
+
+// Bypass returns the tiers that reads skip: see nearcache.Bypass.
+func (c *typedCache) Bypass() (flags uint8) { return uint8(c.Reads.Flags() & readthrough.Bypass) }
+
+// SetBypass sets the tiers that reads skip.
+func (c *typedCache) SetBypass(flags uint8) {
+	c.Reads.Replace(readthrough.Bypass, readthrough.Flags(flags))
+	if readthrough.Flags(flags)&readthrough.BypassL1 != 0 {
+		c.client.Node.Inputs.Bypass(c.Reads.Keys.Prefix)
+	}
 }

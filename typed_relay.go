@@ -17,29 +17,32 @@ import (
 	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
-// A relayClient is the view of a Client for the relays of package source, which turn a database's changes into
+// A relayClient is the view of a typedClient for the relays of package source, which turn a database's changes into
 // invalidations. It implements relay.Client and relay.CacheLister.
-type relayClient client
+type relayClient typedClient
 
-func (c *relayClient) Join() *relay.Member { return c.node.Relays.Join() }
+// ForRelays returns what the relays of package source need from the client.
+func (c *typedClient) ForRelays() relay.Client { return (*relayClient)(c) }
+
+func (c *relayClient) Join() *relay.Member { return c.Node.Relays.Join() }
 
 func (c *relayClient) Claims() (claims []relay.Claim) {
 	var common []string
-	if c.options.withoutRedis() {
+	if c.Node.NoRedis {
 		common = []string{relay.Bus}
-	} else if c.options.Tracking == RequireBus {
+	} else if c.Node.RequireBus {
 		common = []string{relay.Announced}
 	}
 	// A claim tells the database that this client caches the keys under a prefix, so that relays may delete them. Leave
 	// out the empty prefix, which stands for AllKeys and does not say which keys are cached.
-	prefixes := slices.DeleteFunc(slices.Clone(c.options.Prefixes), func(prefix string) bool { return prefix == "" })
+	prefixes := slices.DeleteFunc(slices.Clone(c.Node.Prefixes), func(prefix string) bool { return prefix == "" })
 	for _, prefix := range prefixes {
 		claims = append(claims, relay.Claim{Prefix: prefix, Kind: strings.Join(common, " ")})
 	}
-	for _, entry := range c.node.Caches.All() {
+	for _, entry := range c.Node.Caches.All() {
 		prefix, kind := entry.Prefix, slices.Clone(common)
-		if typed, ok := entry.Member.(*member); ok && typed.asTagged() != nil {
-			prefix, kind = typed.asTagged().prefix(), append(kind, relay.Tagged)
+		if t := typedTaggedOf(entry); t != nil {
+			prefix, kind = t.prefix, append(kind, relay.Tagged)
 		}
 		if entry.LagTTL > 0 {
 			kind = append(kind, relay.Lag)
@@ -59,13 +62,13 @@ func (c *relayClient) Claims() (claims []relay.Claim) {
 
 func (c *relayClient) Caches() (caches []relay.Cache) {
 	omitted := map[string]bool{"": true} // AllKeys does not say which keys are cached
-	for _, entry := range c.node.Caches.All() {
+	for _, entry := range c.Node.Caches.All() {
 		prefixes := []string{entry.Prefix}
-		if typed, ok := entry.Member.(*member); !ok {
-			prefixes = c.options.Prefixes // a drop-in client
-		} else if t := typed.asTagged(); t != nil {
-			prefixes = []string{t.prefix()}
-			omitted[t.prefix()+tagsPrefix] = true
+		if typedOf(entry) == nil {
+			prefixes = c.Node.Prefixes // a drop-in client
+		} else if t := typedTaggedOf(entry); t != nil {
+			prefixes = []string{t.prefix}
+			omitted[t.generations.entry.Prefix] = true
 		}
 		for _, prefix := range prefixes {
 			caches = append(caches, relay.Cache{Name: entry.Name, Prefix: prefix, Serial: entry.Serial})
@@ -75,21 +78,19 @@ func (c *relayClient) Caches() (caches []relay.Cache) {
 }
 
 func (c *relayClient) Step(ctx context.Context, sweep *relay.Sweep, deadline time.Time) (err error) {
-	client := (*client)(c)
-	if c.options.withoutRedis() {
+	client := (*typedClient)(c)
+	if c.Node.NoRedis {
 		err = client.InvalidatePrefix(ctx, sweep.Prefix)
 		sweep.Done = err == nil
 		return err
 	}
-	if !c.node.Begin() {
-		return ErrClosed
+	if !c.Node.Begin() {
+		return errs.ErrClosed
 	}
-	defer c.node.End()
-	for _, t := range client.TaggedCaches() {
-		if sweep.First && overlap(t.prefix(), sweep.Prefix) {
-			if err := t.index.InvalidateAll(ctx); err != nil {
-				return err
-			}
+	defer c.Node.End()
+	if sweep.First {
+		if err := client.invalidateTaggedOverlapping(ctx, sweep.Prefix); err != nil {
+			return err
 		}
 	}
 	if sweep.Done = len(sweep.Scopes) == 0; sweep.Done {
@@ -107,7 +108,7 @@ func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline t
 		return fmt.Errorf("nearcache: the pattern of the keys under %q: %w", sweep.Prefix, err)
 	}
 	markEmptied := func() error {
-		return c.node.Remote.Tombstones.WriteForPrefixes(ctx, func(prefix string) bool {
+		return c.Node.Remote.Tombstones.WriteForPrefixes(ctx, func(prefix string) bool {
 			return overlap(prefix, sweep.Prefix)
 		})
 	}
@@ -129,19 +130,19 @@ func (c *relayClient) unlink(ctx context.Context, sweep *relay.Sweep, deadline t
 		if err == nil {
 			// Announce the keys on the bus. Ignore a failure: with RequireBus, Swept clears L1 on all nodes after the
 			// scan.
-			_ = c.node.Announce(ctx, keys)
+			_ = c.Node.Announce(ctx, keys)
 		}
 		return err
 	}}
 	if json.Unmarshal([]byte(sweep.Cursor), &scan.Cursors) != nil {
 		scan.Cursors = nil
 	}
-	done, err := c.node.Remote.Scanner.Sweep(ctx, &scan)
+	done, err := c.Node.Remote.Scanner.Sweep(ctx, &scan)
 	encoded, _ := json.Marshal(scan.Cursors) // cannot fail: it holds only strings and numbers
 	sweep.Cursor = string(encoded)
 	sweep.Deleted = deleted.Load()
 	if done {
-		err = errs.Join(markEmptied(), c.node.Remote.Swept(ctx))
+		err = errs.Join(markEmptied(), c.Node.Remote.Swept(ctx))
 		sweep.Done = err == nil
 	}
 	return err

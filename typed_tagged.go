@@ -3,70 +3,192 @@ package nearcache
 import (
 	"context"
 	"errors"
-	"strings"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/cache/refresh"
 	"github.com/go-nearcache/nearcache/internal/cache/tags"
+	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// typedTagged implements typedTaggedCore.
+// A typedTagged is a nearcache.Tagged without its value type. It consists of two plain caches. One holds each tag's
+// generation, the random number that InvalidateTag replaces. The other holds each item at its location: the generations
+// of its tags, followed by its key. So every call first finds the location, and then calls the cache of the items.
+//
+// The files tagged*.go are the home of tags:
+//
+//   - tagged.go assembles the two caches.
+//   - tagged_read.go, tagged_write.go and tagged_invalidate.go have the calls, each in call order.
+//   - tagged_deferred.go connects them to DeferInvalidations.
+//   - tagged_client.go has what Client.Invalidate, Forget and relays do to tagged caches.
+//
+// Only these files use package tags, which computes locations and explains why they are coherent.
 type typedTagged struct {
-	items       typedCache // each key is the generations of the item's tags (see Tagged), and then the user's key
-	generations typedCache
+	items       typedCache
+	generations typedCache // by tag name
 	index       *tags.Index
+	prefix      string // Config.Prefix
 }
 
-// A tagRole says which of a Tagged's two inner caches a cache is: that of the items, or that of the tags' generations.
-// Other caches have the zero value.
-type tagRole struct {
-	generations bool
-	itemsLoad   bool              // with generations: the cache of the items has Load, LoadMany or LoadPerCall
-	tagChanged  func(name string) // with generations: called before each eviction
-	items       *typedTagged
-	registry    readthrough.Registry
+// These words follow Config.Prefix in the Redis keys of the two caches.
+const (
+	itemsPrefix = "item:"
+	tagsPrefix  = "tag:"
+)
+
+// A typedCompleter sets the defaults of a config, and validates it.
+type typedCompleter func(typedConfig) (typedConfig, error)
+
+// typedOpenTagged makes a tagged cache from a config that has its defaults. tagsOf returns the tags of a key. complete
+// gets the config of each inner cache.
+func typedOpenTagged(
+	client *typedClient, config typedConfig, tagsOf func(key string) []string, complete typedCompleter,
+) (typedTaggedCore, error) {
+	t := &typedTagged{prefix: config.Prefix}
+	t.index = t.newIndex(client.Node, config, tagsOf)
+	if err := t.openGenerations(client, config, complete); err != nil {
+		return nil, err
+	}
+	if err := t.openItems(client, config, complete); err != nil {
+		// Close the first inner cache, or its name would stay taken when the user retries with a corrected config.
+		return nil, errors.Join(err, t.generations.Close(context.Background()))
+	}
+	return t, nil
 }
 
-const itemsPrefix = "item:"
+func (t *typedTagged) newIndex(n *node.Node, config typedConfig, tagsOf func(key string) []string) *tags.Index {
+	index := &tags.Index{
+		Tags:         tagsOf,
+		Node:         n,
+		Items:        keycodec.Space{Cache: config.Name, Prefix: config.Prefix + itemsPrefix},
+		TagKeys:      keycodec.Space{Cache: config.Name + " tags", Prefix: config.Prefix + tagsPrefix},
+		LeaseTTL:     config.LoadTimeout + n.RemoteTimeout,
+		MaxStaleness: n.MaxStaleness,
+		Embedded:     n.Embedded != nil,
+		LoaderInfo:   func() *node.LoaderInfo { return &t.items.entry.LoaderInfo },
+		IsChanged:    t.isChanged,
+		Evict:        func(location string) { t.items.Reads.View.Discard(t.items.Reads.View.Key(location)) },
+	}
+	if !n.NoRedis {
+		index.Redis = n.Remote
+		index.Inputs = &n.Inputs
+		index.Unpushed = !n.Servers.Capabilities().SeesOtherWriters
+	} else if !n.Unbounded() {
+		index.Watermark = n.Servers.All()[0].Shard.AsOf
+	}
+	return index
+}
 
-// tagsPrefix follows Config.Prefix in the Redis keys of tags.
-const tagsPrefix = "tag:"
-
-// openGenerations makes the inner cache that holds each tag's generation, the random number that InvalidateTag
-// replaces. It connects t.index to that cache.
-func (t *typedTagged) openGenerations(client *client, items erasedConfig) error {
-	c, index := &t.generations, t.index
-	config := Config[tags.Generation]{
-		Name: index.TagKeys.Cache, Prefix: index.TagKeys.Prefix, TTL: tags.GenerationTTL,
-		Codec: Codec[tags.Generation]{Encode: tags.Generation.Encode, Decode: tags.Decode},
+// openGenerations opens the cache of the generations. Without Redis, each node loads its own generations.
+func (t *typedTagged) openGenerations(client *typedClient, items typedConfig, complete typedCompleter) error {
+	config := typedConfig{
+		Name:   t.index.TagKeys.Cache,
+		Prefix: t.index.TagKeys.Prefix,
+		Values: typedValuesOf(tags.Generation.Encode, tags.Decode, nil),
+		TTL:    tags.GenerationTTL,
 		// A failure to read a tag reaches the item's reader. Setting NotFound keeps that failure from matching the
 		// user's Config.NotFound, which would mean that the item does not exist.
 		NotFound: items.NotFound,
 	}
-	index.Renew = c.renewGenerations
-	if client.node.NoRedis {
-		index.Renew, config.Load = c.DeleteMany, index.LoadLocal
+	if client.Node.NoRedis {
+		config.Load = typedLoaderOf(t.index.LoadLocal)
 	}
-	role := tagRole{generations: true, itemsLoad: items.loads(), tagChanged: index.Changed}
-	if err := c.open(client, erase(config), role); err != nil {
+	config, err := complete(config)
+	if err != nil {
 		return err
 	}
-	c.Reads.Missed = t.noteTagMiss
-	index.Generations = tags.GenerationsIn(c.Reads)
+	c := &t.generations
+	return c.open(client, config, func() {
+		c.entry.LoaderInfo.Configured = true // a lost generation is replaced, so the node may always delete one
+		c.entry.LoaderInfo.Reloads = config.Reloads() || items.Reloads()
+		c.feed.hidesHits = true
+		c.beforeEviction = func(name string, _ localcache.Cause) { t.index.Changed(name) }
+		c.Reads.Missed = t.noteTagMiss
+		c.writes.SetInvalidates = true
+		if !client.Node.NoRedis {
+			t.extendGenerationsInUse()
+		}
+		t.index.Generations = tags.GenerationsIn(c.Reads)
+	})
+}
+
+// extendGenerationsInUse lets a read restart the TTL of a generation, so that only an unused tag loses its items.
+func (t *typedTagged) extendGenerationsInUse() {
+	p := t.generations.Reads
+	p.Extends = true
+	p.Expiry.RefreshAhead = tags.GenerationRenewal
+	if p.Node.Servers.Capabilities().RegistersKeys {
+		p.Expiry.RefreshAhead = tags.RegisteredRenewal
+	}
+	p.Refresher = &refresh.Ahead{
+		Spawn:    p.Lifetime.Go,
+		Refresh:  p.Extend,
+		Batches:  true,
+		Detached: true,
+		Refused:  &t.generations.Counts.Refused,
+	}
+}
+
+// openItems opens the cache of the items, with the user's config.
+func (t *typedTagged) openItems(client *typedClient, config typedConfig, complete typedCompleter) error {
+	config.Prefix = t.index.Items.Prefix
+	config.hiddenKeyBytes = tags.LocationBytes
+	config, err := complete(config)
+	if err != nil {
+		return err
+	}
+	c := &t.items
+	c.userPrefix = t.prefix
+	err = c.open(client, config, func() {
+		c.itemsOf = t
+		c.beforeEviction = t.noteInvalidation
+		c.worthRereading = t.index.Current
+		c.entry.ItemKey = t.reportedKey
+		c.entry.Translate = t.index.Translate
+		c.entry.Locations = t.index
+		c.Reads.Missed = c.noteMiss
+		c.writes.IsChanged = t.isChanged
+		if !client.Node.NoRedis {
+			c.Reads.Registry = t.index
+		}
+	})
+	if err != nil {
+		return err
+	}
+	c.warnOfMistakenPrefix()
 	return nil
 }
 
-func (t *typedTagged) Name() string       { return t.items.Name() }
-func (t *typedTagged) Bypass() Bypass     { return t.items.Bypass() }
-func (t *typedTagged) SetBypass(b Bypass) { t.items.SetBypass(b) }
-
-func (t *typedTagged) events(ctx context.Context, buffer int) <-chan Event {
-	return t.items.events(ctx, buffer)
+// noteInvalidation passes the bus's invalidations to the index. One may name an item whose location its writer could
+// not read.
+func (t *typedTagged) noteInvalidation(location string, cause localcache.Cause) {
+	if cause == localcache.Broadcast {
+		t.index.Announced(location)
+	}
 }
 
+// reportedKey converts the Redis key of an item to what operators know: Config.Prefix, followed by the user's key.
+func (t *typedTagged) reportedKey(full string) string {
+	keys := t.items.Reads.Keys
+	return t.prefix + keys.User(full[len(keys.Prefix):])
+}
+
+// Name returns Config.Name.
+func (t *typedTagged) Name() string { return t.items.Name() }
+
+// Bypass returns the tiers that reads of the items skip.
+func (t *typedTagged) Bypass() (flags uint8) { return t.items.Bypass() }
+
+// SetBypass sets the tiers that reads of the items skip.
+func (t *typedTagged) SetBypass(flags uint8) { t.items.SetBypass(flags) }
+
+// Subscribe passes the events of the items to a subscriber.
+func (t *typedTagged) Subscribe(ctx context.Context, subscriber typedSubscriber) {
+	t.items.Subscribe(ctx, subscriber)
+}
+
+// Close closes both caches.
 func (t *typedTagged) Close(ctx context.Context) error {
-	// t.prefix() covers items and tags, so the first shutDown tries to deliver the pending invalidations of both.
-	return errors.Join(t.items.shutDown(ctx, t.prefix()), t.generations.shutDown(ctx))
+	// t.prefix covers items and tags, so the first shutDown tries to deliver the pending invalidations of both.
+	return errors.Join(t.items.shutDown(ctx, t.prefix), t.generations.shutDown(ctx))
 }
-
-// prefix returns Config.Prefix.
-func (t *typedTagged) prefix() string { return strings.TrimSuffix(t.index.Items.Prefix, itemsPrefix) }

@@ -6,42 +6,82 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/go-nearcache/nearcache/internal/cache/deferral"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/tags"
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// TaggedCaches returns the client's open Tagged caches.
-func (c *client) TaggedCaches() (all []*typedTagged) {
-	for _, entry := range c.node.Caches.All() {
-		if typed, ok := entry.Member.(*member); ok && typed.asTagged() != nil {
-			all = append(all, typed.asTagged())
+// The calls of a typedClient take Redis keys, but only this library can compute that of a tagged item. So they name
+// such an item by Config.Prefix, followed by its key. This file applies those calls to the tagged caches.
+
+// TaggedCaches returns the client's open tagged caches.
+func (c *typedClient) TaggedCaches() (all []*typedTagged) {
+	for _, entry := range c.Node.Caches.All() {
+		if t := typedTaggedOf(entry); t != nil {
+			all = append(all, t)
 		}
 	}
 	return all
 }
 
-// asTagged returns the Tagged whose items this cache holds. It returns nil for any other cache, and after Close.
-func (m *member) asTagged() *typedTagged {
-	if m.Flags()&readthrough.Closed != 0 {
+// typedTaggedOf returns the typedTagged whose items an entry of the node holds. It returns nil for any other entry, and
+// after Close.
+func typedTaggedOf(entry *node.Cache) *typedTagged {
+	c := typedOf(entry)
+	if c == nil || c.Reads.Flags()&readthrough.Closed != 0 {
 		return nil
 	}
-	return m.tagged
+	return c.itemsOf
 }
 
+// ItemOf returns the key of the item that a Redis key names.
 func (t *typedTagged) ItemOf(full string) (key string, ok bool) {
-	return strings.CutPrefix(full, t.prefix())
+	return strings.CutPrefix(full, t.prefix)
 }
 
-// itemsOf returns the items of a Tagged cache that Redis keys stand for, and their indexes in keys.
-func itemsOf(t *typedTagged, keys []string) (items []string, indexes []int) {
+// Lookalike returns the item that a key of an inner cache also names, which happens if the item's key begins with
+// "item:" or "tag:". prefix is that of the inner cache. onlyItem means that the key is too short for a location.
+func (t *typedTagged) Lookalike(prefix, full string) (key string, onlyItem, ok bool) {
+	if prefix != t.index.Items.Prefix && prefix != t.index.TagKeys.Prefix {
+		return "", false, false
+	}
+	onlyItem = prefix == t.index.Items.Prefix && len(full)-len(prefix) <= tags.LocationBytes
+	return full[len(t.prefix):], onlyItem, true
+}
+
+// itemsAmong returns the items that Redis keys name, and their indexes in keys.
+func (t *typedTagged) itemsAmong(keys []string) (items []string, indexes []int) {
 	for i, key := range keys {
 		if item, ok := t.ItemOf(key); ok {
-			items, indexes = append(items, item), append(indexes, i)
+			items = append(items, item)
+			indexes = append(indexes, i)
 		}
 	}
 	return items, indexes
+}
+
+// deferTaggedItems records the items that Redis keys name. It reports false if the scope of ctx has ended meanwhile.
+func (c *typedClient) deferTaggedItems(ctx context.Context, keys []string) bool {
+	for _, t := range c.TaggedCaches() {
+		items, _ := t.itemsAmong(keys)
+		if len(items) > 0 && !deferral.Record(ctx, deferredItems{t}, items...) {
+			return false
+		}
+	}
+	return true
+}
+
+// deleteTaggedItems deletes the items that Redis keys name, and adds each error to that key's in failures.
+func (c *typedClient) deleteTaggedItems(ctx context.Context, keys []string, failures []error) {
+	for _, t := range c.TaggedCaches() {
+		items, indexes := t.itemsAmong(keys)
+		for n, err := range t.deleteEach(ctx, items) {
+			failures[indexes[n]] = errs.Join(failures[indexes[n]], err)
+		}
+	}
 }
 
 // deleteEach returns one result per key. An invalid key does not hold up the others.
@@ -63,7 +103,47 @@ func (t *typedTagged) deleteEach(ctx context.Context, keys []string) []error {
 	return failures
 }
 
-// erase scans Redis, and deletes the items under every past and present generation of their tags, for Client.Forget.
+// invalidateTaggedWithin invalidates all items of each cache of which prefix names only some. A scan cannot find those,
+// because their Redis keys do not begin with the user's key. It returns earlier, joined with its own errors.
+func (c *typedClient) invalidateTaggedWithin(ctx context.Context, prefix string, earlier error) error {
+	err := earlier
+	for _, t := range c.TaggedCaches() {
+		if item, ok := t.ItemOf(prefix); ok && item != "" {
+			err = errs.Join(err, t.renewAll(ctx))
+		}
+	}
+	return err
+}
+
+// invalidateTaggedOverlapping invalidates all items of each cache that has any under prefix. It stops at an error.
+func (c *typedClient) invalidateTaggedOverlapping(ctx context.Context, prefix string) error {
+	for _, t := range c.TaggedCaches() {
+		if !overlap(t.prefix, prefix) {
+			continue
+		}
+		if err := t.renewAll(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// eraseTaggedItems erases the items that Redis keys name, for Forget. It returns earlier, joined with its own errors.
+func (c *typedClient) eraseTaggedItems(ctx context.Context, keys []string, earlier error) error {
+	err := earlier
+	for _, t := range c.TaggedCaches() {
+		items, _ := t.itemsAmong(keys)
+		if len(items) == 0 {
+			continue
+		}
+		items = lists.Map(items, strings.Clone) // the scan outlives ctx
+		erase := func(ctx context.Context) error { return t.erase(ctx, items) }
+		err = errs.Join(err, c.Node.Remote.RunDetached(ctx, erase))
+	}
+	return err
+}
+
+// erase scans Redis, and deletes the items under every past and present generation of their tags.
 func (t *typedTagged) erase(ctx context.Context, keys []string) error {
 	prefix, erased := t.index.Items.Prefix, lists.Set(keys)
 	err := t.items.Reads.Node.Remote.Scanner.UnlinkUnder(ctx, prefix, func(full string) bool {
@@ -79,8 +159,8 @@ func (t *typedTagged) erase(ctx context.Context, keys []string) error {
 
 // warnOfUnopenedTagged warns if Redis lists the tags of an item that Forget could not erase, because this client has
 // not opened its Tagged cache. That cache's prefix is unknown, so the check tries the likely ones.
-func (c *client) warnOfUnopenedTagged(ctx context.Context, keys []string) {
-	open := lists.Set(lists.Map(c.TaggedCaches(), (*typedTagged).prefix))
+func (c *typedClient) warnOfUnopenedTagged(ctx context.Context, keys []string) {
+	open := lists.Set(lists.Map(c.TaggedCaches(), func(t *typedTagged) string { return t.prefix }))
 	var registries []string
 	for _, key := range keys {
 		for _, prefix := range c.likelyPrefixes(key) {
@@ -89,23 +169,23 @@ func (c *client) warnOfUnopenedTagged(ctx context.Context, keys []string) {
 			}
 		}
 	}
-	if c.node.Remote.FindsAny(ctx, registries) {
-		c.node.WarnOnce("nearcache: a key of Forget names an item of a Tagged cache that this client has not opened, " +
+	if c.Node.Remote.FindsAny(ctx, registries) {
+		c.Node.WarnOnce("nearcache: a key of Forget names an item of a Tagged cache that this client has not opened, " +
 			"so the item is not erased: call NewTagged on this client, and then Forget again")
 	}
 }
 
 // likelyPrefixes returns the beginnings of a Redis key that may be a cache's prefix: those in Options.Prefixes, and the
 // first few that end with a colon. It leaves out those outside Options.Prefixes, which the ACL may deny.
-func (c *client) likelyPrefixes(key string) []string {
+func (c *typedClient) likelyPrefixes(key string) []string {
 	const mostColons = 4
-	prefixes := lists.Filter(c.options.Prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+	prefixes := lists.Filter(c.Node.Prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 	parts := strings.SplitAfterN(key, ":", mostColons+1)
 	end := 0
 	for _, part := range parts[:len(parts)-1] {
 		end += len(part)
 		prefix := key[:end]
-		allowed := len(c.options.Prefixes) == 0 || lists.UnderOneOf(prefix, c.options.Prefixes)
+		allowed := len(c.Node.Prefixes) == 0 || lists.UnderOneOf(prefix, c.Node.Prefixes)
 		if allowed && !slices.Contains(prefixes, prefix) {
 			prefixes = append(prefixes, prefix)
 		}

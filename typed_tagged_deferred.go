@@ -8,9 +8,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/deferral"
 	"github.com/go-nearcache/nearcache/internal/cache/tags"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// deferTags is deferItems for valid tags, or for tags.Everything.
+// deferTags records valid tags or tags.Everything, and reports whether ctx has an open scope.
 func (t *typedTagged) deferTags(ctx context.Context, names ...string) bool {
 	return t.items.Reads.Lifetime.Err() == nil && deferral.Record(ctx, deferredTags{t}, names...)
 }
@@ -37,7 +39,7 @@ func (t *typedTagged) isChanged(scope *deferral.Scope, key string) bool {
 type deferredTags struct{ cache *typedTagged }
 
 func (d deferredTags) AppendSlots(slots []deferral.Slot, tag string) []deferral.Slot {
-	hash := d.cache.generations.Reads.View.Key(tags.DeferredName(tag))
+	hash := d.cache.generations.Reads.View.Key(tags.Name(tag))
 	return append(slots, deferral.SlotOfKey(hash))
 }
 
@@ -45,15 +47,15 @@ func (d deferredTags) AppendSlots(slots []deferral.Slot, tag string) []deferral.
 func (deferredTags) MaySendTwice(string) bool { return false }
 
 func (d deferredTags) Deliver(ctx context.Context, names []string, repeat bool) error {
-	index, client := d.cache.index, d.cache.items.client
+	t, client := d.cache, d.cache.items.client
 	return client.deliverDeferred(func() error {
 		if repeat {
-			client.node.Remote.ScheduleSecondDeletion(index.RepeatKeysOfTags(names), 0)
+			client.Node.Remote.ScheduleSecondDeletion(t.index.RepeatKeysOfTags(names), 0)
 		}
 		if slices.Contains(names, tags.Everything) {
-			return index.InvalidateAll(ctx)
+			return t.renewAll(ctx)
 		}
-		return index.InvalidateTags(ctx, names)
+		return t.renew(ctx, lists.Map(names, tags.Name))
 	})
 }
 
@@ -72,11 +74,11 @@ func (d deferredItems) Deliver(ctx context.Context, keys []string, repeat bool) 
 		failures := t.deleteEach(ctx, keys)
 		for i, key := range keys {
 			// Client.Invalidate records keys without a look at their tags.
-			isValid := !errors.Is(failures[i], ErrInvalidKey)
+			isValid := !errors.Is(failures[i], errs.ErrInvalidKey)
 			if repeat && isValid {
-				client.node.Remote.ScheduleSecondDeletion([]string{t.index.RepeatKeyOfItem(key)}, 0)
+				client.Node.Remote.ScheduleSecondDeletion([]string{t.index.RepeatKeyOfItem(key)}, 0)
 			}
 		}
-		return write.JoinFailures(errorsOf(nil), keys, failures)
+		return write.JoinFailures(client.Errors, keys, failures)
 	})
 }

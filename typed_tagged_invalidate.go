@@ -11,72 +11,99 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/tags"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
 
-func (t *typedTagged) InvalidateTags(ctx context.Context, tags []string) error {
-	if slices.ContainsFunc(tags, keycodec.LooksLikePattern) {
+// InvalidateTags gives each tag a new generation, so that no reader finds the items under the old one. The steps are:
+//
+//  1. CheckTags refuses an invalid tag. In a scope, deferTags records the tags for later.
+//  2. renew tells the index, which ends what it has derived from the old generations.
+//  3. replaceGenerations writes a random value to each tag's Redis key, as SetMany does. Every node then evicts the old
+//     generation, as it would any item.
+//  4. If that write fails, replaceGenerations deletes the keys, and the next reader creates a new generation.
+func (t *typedTagged) InvalidateTags(ctx context.Context, userTags []string) error {
+	if slices.ContainsFunc(userTags, keycodec.LooksLikePattern) {
 		t.items.Reads.WarnOnce(readthrough.PatternTag, "nearcache: a tag is not a pattern, so its * matches only "+
 			"itself: name each tag, give the items a common tag, or use InvalidateAll")
 	}
 	t.items.checkScope(ctx)
-	if t.index.CheckTags(tags) == nil && t.deferTags(ctx, tags...) {
+	if err := t.index.CheckTags(userTags); err != nil {
+		return err
+	}
+	if t.deferTags(ctx, userTags...) {
 		return nil
 	}
-	return t.index.InvalidateTags(ctx, tags)
+	return t.renew(ctx, lists.Map(userTags, tags.Name))
 }
 
+// InvalidateAll is InvalidateTags for the tag that every item has.
 func (t *typedTagged) InvalidateAll(ctx context.Context) error {
 	t.items.checkScope(ctx)
 	if t.deferTags(ctx, tags.Everything) {
 		return nil
 	}
-	return t.index.InvalidateAll(ctx)
+	return t.renewAll(ctx)
 }
 
-// renewGenerations invalidates tags by giving them new generations. c is the cache of the generations.
-func (c *typedCache) renewGenerations(ctx context.Context, tagNames []string) error {
-	if len(tagNames) == 0 {
+func (t *typedTagged) renewAll(ctx context.Context) error {
+	return t.renew(ctx, []string{tags.Name(tags.Everything)})
+}
+
+// renew replaces the generations of the named tags on all nodes, at once.
+func (t *typedTagged) renew(ctx context.Context, names []string) error {
+	if len(names) == 0 {
 		return nil
 	}
-	if send.Expired(ctx) { // a cancelled write may still commit, and the node repeats a deletion for that
-		return c.DeleteMany(ctx, tagNames)
+	for _, name := range names {
+		t.index.Changed(name)
 	}
-	generations := make(map[string]erased.Value, len(tagNames))
-	for _, name := range tagNames {
-		generations[name] = erased.Of(new(tags.NewGeneration()))
+	// Without Redis, each node loads new generations after a deletion. If ctx has ended, a cancelled write of the
+	// database may still commit, and the node repeats only a deletion for that.
+	if t.index.Redis == nil || send.Expired(ctx) {
+		return t.generations.writes.Delete(ctx, names)
 	}
-	names, values := split(generations)
-	result := c.writes.ApplySetMany(ctx, names, values, 0)
-	err := c.writes.BatchError("set", names, result)
+	return t.replaceGenerations(ctx, names)
+}
+
+// replaceGenerations writes new generations to Redis, and deletes those that it could not write.
+func (t *typedTagged) replaceGenerations(ctx context.Context, names []string) error {
+	writes := t.generations.writes
+	distinct := slices.Compact(slices.Sorted(slices.Values(names)))
+	generations := lists.Map(distinct, func(string) erased.Value { return erased.Of(new(tags.NewGeneration())) })
+	result := writes.ApplySetMany(ctx, distinct, generations, 0)
+	err := writes.BatchError("set", distinct, result)
+
 	// If the write has failed with ErrPending, the node normally deletes the generations' keys later, which also
 	// invalidates the tags. Do not rely on that after ctx has ended, when only the bus message may be pending, or
 	// after a broken connection.
-	deletesLater := errors.Is(err, ErrPending) && ctx.Err() == nil && !send.ConnectionBroke(err)
-	if err == nil || errors.Is(err, ErrClosed) || deletesLater {
+	deletesLater := errors.Is(err, errs.ErrPending) && ctx.Err() == nil && !send.ConnectionBroke(err)
+	if err == nil || errors.Is(err, errs.ErrClosed) || deletesLater {
 		return err
 	}
-	// Delete the generations that were not written, which invalidates their tags too. Unlike a write, a deletion
-	// works in a full Redis, and stays pending after ctx has ended.
+
+	// Unlike a write, a deletion works in a full Redis, and stays pending after ctx has ended.
 	var unwritten []string
-	for i, name := range names {
+	for i, name := range distinct {
 		if result.Rejection != nil || result.Failures[i] != nil {
 			unwritten = append(unwritten, name)
 		}
 	}
-	if len(unwritten) == len(names) {
-		return c.DeleteMany(ctx, tagNames)
+	if len(unwritten) == len(distinct) {
+		return writes.Delete(ctx, names)
 	}
-	result = c.writes.ApplyDelete(ctx, unwritten)
-	return c.writes.BatchError("delete", unwritten, result) // the error names even a single tag
+	result = writes.ApplyDelete(ctx, unwritten)
+	return writes.BatchError("delete", unwritten, result) // the error names even a single tag
 }
 
-func (t *typedTagged) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
+// Clear invalidates all items, and then deletes them to free memory in Redis.
+func (t *typedTagged) Clear(ctx context.Context, options typedBulkOptions) (removed int64, err error) {
 	if err := refuseScan(ctx, "Clear"); err != nil {
 		return 0, err
 	}
-	switch err := t.index.InvalidateAll(ctx); {
-	case t.index.Redis == nil || errors.Is(err, ErrClosed):
+	switch err := t.renewAll(ctx); {
+	case t.index.Redis == nil || errors.Is(err, errs.ErrClosed):
 		return 0, err
 	case err != nil:
 		return 0, t.items.writes.CallerError("clear", write.Failed(node.Uncleared(ctx, err)))
@@ -84,17 +111,19 @@ func (t *typedTagged) Clear(ctx context.Context, options BulkOptions) (removed i
 	return t.items.Clear(ctx, options)
 }
 
+// DeleteMany deletes items.
 func (t *typedTagged) DeleteMany(ctx context.Context, keys []string) error {
 	return t.deleteAs(ctx, "delete", keys)
 }
 
+// Invalidate is DeleteMany, because a tagged cache has no Config.Remove.
 func (t *typedTagged) Invalidate(ctx context.Context, keys []string) error {
 	return t.deleteAs(ctx, "invalidate", keys)
 }
 
 // deleteAs deletes items. operation is "delete" or "invalidate", for the text of the error.
 func (t *typedTagged) deleteAs(ctx context.Context, operation string, keys []string) error {
-	t.items.member.noteWrite(keys...)
+	t.items.noteWrite(keys...)
 	t.items.checkScope(ctx)
 	if t.deferItems(ctx, keys) {
 		return nil
@@ -103,6 +132,7 @@ func (t *typedTagged) deleteAs(ctx context.Context, operation string, keys []str
 	return t.items.writes.DeletionError(operation, keys, result)
 }
 
+// delete deletes items at their locations, at once.
 func (t *typedTagged) delete(ctx context.Context, keys []string) write.Result {
 	if len(keys) == 0 {
 		return write.Result{}
@@ -111,9 +141,18 @@ func (t *typedTagged) delete(ctx context.Context, keys []string) write.Result {
 		return write.Rejected(err)
 	}
 	if t.index.Redis == nil {
-		return write.Rejected(t.index.InvalidateItems(ctx, keys))
+		return t.renewOwnTags(ctx, keys)
 	}
 	return t.index.Delete(ctx, keys, func(locations []string) write.Result {
 		return t.items.writes.ApplyDelete(ctx, locations)
 	})
+}
+
+// renewOwnTags invalidates items on a client without Redis, where each item also has a tag of its own. The error of
+// renew is complete, so the Result passes it on unchanged, as a Rejection.
+func (t *typedTagged) renewOwnTags(ctx context.Context, keys []string) write.Result {
+	if err := t.index.CheckItems(keys); err != nil {
+		return write.Rejected(err)
+	}
+	return write.Rejected(t.renew(ctx, lists.Map(keys, tags.OwnName)))
 }

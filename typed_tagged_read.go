@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
+// Get reads an item. It returns L1's record after a hit: see typedCore.
 func (t *typedTagged) Get(
 	ctx context.Context, key string, o readthrough.Options,
 ) (*readthrough.Record, erased.Value, error) {
@@ -21,13 +22,14 @@ func (t *typedTagged) Get(
 	return hit, answer.Value, answer.Err
 }
 
+// GetItem reads an item. load is the loader of GetFunc, or nil.
 func (t *typedTagged) GetItem(
 	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
 ) readthrough.Result {
 	// Record that the cache has a loader, for Health.Serving. Do it first, because read returns early if the tags
 	// cannot be read.
 	if load != nil && o.MayLoad() {
-		t.items.member.entry.LoaderInfo.NoteGetFunc()
+		t.items.entry.LoaderInfo.NoteGetFunc()
 	}
 	hit, answer := t.read(ctx, key, load, o)
 	if hit != nil {
@@ -90,7 +92,7 @@ func (t *typedTagged) reader(o readthrough.Options, hasLoader bool) tags.Reader 
 // noteUnlocated records, for Health.Serving, a read that has failed before it reached the item.
 func (t *typedTagged) noteUnlocated(o readthrough.Options) {
 	if o.MayLoad() {
-		t.items.member.entry.LoaderInfo.NoteRead()
+		t.items.entry.LoaderInfo.NoteRead()
 	}
 }
 
@@ -102,12 +104,13 @@ func (t *typedTagged) noteTagMiss(name string, _ error) {
 	}
 }
 
+// GetMany locates a batch of items, and reads those that it could locate. load is the loader of GetManyFunc, or nil.
 func (t *typedTagged) GetMany(
 	ctx context.Context, keys []string, load readthrough.BatchLoader, o readthrough.Options,
 	items readthrough.Collector,
 ) error {
 	if load != nil && o.MayLoad() {
-		t.items.member.entry.LoaderInfo.NoteGetFunc()
+		t.items.entry.LoaderInfo.NoteGetFunc()
 	}
 	var ofChanged []readthrough.Failure
 	if scope := deferral.Holding(ctx); scope != nil {
@@ -159,7 +162,8 @@ func (b byUserKey) Collect(location string, hit *readthrough.Record, value erase
 	b.items.Collect(tags.KeyOf(location), hit, value)
 }
 
-func (t *typedTagged) Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
+// Warm reads items into L1. It stops at a key whose tags cannot be read.
+func (t *typedTagged) Warm(ctx context.Context, keys iter.Seq[string], options typedBulkOptions) error {
 	var failed error
 	err := t.items.Warm(ctx, func(yield func(string) bool) {
 		for batch := range lists.Batches(keys, readthrough.MaxBatch) {
@@ -174,3 +178,13 @@ func (t *typedTagged) Warm(ctx context.Context, keys iter.Seq[string], options B
 	}, options)
 	return errs.Join(err, failed)
 }
+
+// Locate returns an item's location in the cache of the items, for Explain. It stores nothing.
+func (t *typedTagged) Locate(ctx context.Context, key string) (items *typedCache, location string, err error) {
+	reader := tags.Reader{Options: readthrough.Options{Flags: readthrough.NoStore}}
+	location, err = t.index.Locate(ctx, key, reader)
+	return &t.items, location, err
+}
+
+// Tags returns the tags of an item.
+func (t *typedTagged) Tags(key string) []string { return t.index.Tags(key) }

@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
+// Set writes an item at its current location.
 func (t *typedTagged) Set(ctx context.Context, key string, value erased.Value, o write.Options) error {
 	setOne := func(ctx context.Context, locations []string, values []erased.Value, ttl time.Duration) write.Result {
 		return t.items.writes.ApplySet(ctx, locations[0], values[0], ttl)
@@ -20,6 +21,7 @@ func (t *typedTagged) Set(ctx context.Context, key string, value erased.Value, o
 	return t.items.writes.CallerError("set", result)
 }
 
+// SetMany is Set for several items.
 func (t *typedTagged) SetMany(ctx context.Context, items map[string]erased.Value, o write.Options) error {
 	keys, values := split(items)
 	result := t.locateAndSet(ctx, keys, values, o, t.items.writes.ApplySetMany)
@@ -44,7 +46,7 @@ func (t *typedTagged) locateAndSet(
 				return write.Rejected(err)
 			}
 		}
-		return write.Rejected(t.index.InvalidateItems(ctx, keys))
+		return t.renewOwnTags(ctx, keys)
 	}
 	ttls := make([]time.Duration, len(keys))
 	for i, key := range keys {
@@ -57,16 +59,18 @@ func (t *typedTagged) locateAndSet(
 
 // beforeWrite returns the TTL override of the options, or why nothing can be written.
 func (t *typedTagged) beforeWrite(o write.Options, keys ...string) (time.Duration, error) {
-	t.items.member.noteWrite(keys...)
+	t.items.noteWrite(keys...)
 	ttl, err := t.items.writes.TTLOverride(o)
 	return ttl, cmp.Or(err, t.items.Reads.Lifetime.Err())
 }
 
+// maxTTL returns the longest TTL that a value can get. Its registration must last as long: see tags.Index.Register.
 func (t *typedTagged) maxTTL(location string, value erased.Value, override time.Duration) time.Duration {
 	entry, _ := t.items.Reads.Expiry.Of(location, value) // the write that follows reports the same error
 	return t.items.Reads.Expiry.MaxRemote(entry, override)
 }
 
+// Update changes an item at its current location.
 func (t *typedTagged) Update(
 	ctx context.Context, key string, change write.Change, o write.Options,
 ) (value erased.Value, err error) {
@@ -96,6 +100,7 @@ func (t *typedTagged) Update(
 	return value, t.items.writes.CallerError("update", result)
 }
 
+// Touch restarts the TTL of an item at its current location.
 func (t *typedTagged) Touch(ctx context.Context, key string, o write.Options) error {
 	ttl, err := t.beforeWrite(o, key)
 	if err != nil {

@@ -2,11 +2,49 @@ package nearcache
 
 import (
 	"context"
+	"reflect"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
+
+// This file converts between the user's value type and erased.Value, in both directions. Go compiles its generic
+// functions in the user's package, once for each value type: see typedCore.
+
+// typedValues describes a cache's value type.
+type typedValues struct {
+	Type   reflect.Type
+	Encode func(erased.Value) ([]byte, error) // nil if the user's codec has none
+	Decode func([]byte) (erased.Value, error) // likewise
+
+	IsDefaultCodec bool // see UseJSON
+
+	records    readthrough.ValueType
+	unwrapJSON valuecodec.Unwrap // nil unless the codec is JSON: by default, explicit or compressed
+}
+
+// typedValuesOf describes V. The arguments are Config.Codec and Config.Clone, and each may be nil.
+func typedValuesOf[V any](encode func(V) ([]byte, error), decode func([]byte) (V, error), clone func(V) V) typedValues {
+	values := typedValues{
+		Type:       reflect.TypeFor[V](),
+		Decode:     erased.Decoder(decode),
+		records:    readthrough.ValueTypeOf(clone),
+		unwrapJSON: valuecodec.UnwrapOf(encode, decode),
+	}
+	if encode != nil {
+		values.Encode = func(value erased.Value) ([]byte, error) { return encode(erased.As[V](value)) }
+	}
+	return values
+}
+
+// UseJSON sets the default codec.
+func (v *typedValues) UseJSON() {
+	v.Encode, v.Decode = valuecodec.JSON(v.Type)
+	v.IsDefaultCodec = true
+	v.unwrapJSON = valuecodec.PlainJSON
+}
 
 // typedForReader converts the result of a read to V, and applies Config.Clone if it is set.
 func typedForReader[V any](value erased.Value, err error, clone *func(V) V) (none V, _ error) {
@@ -31,6 +69,7 @@ func typedManyForReader[V any](
 	return items, err
 }
 
+// typedCloneOf returns Config.Clone or nil. The result is a pointer, because the public caches must stay comparable.
 func typedCloneOf[V any](clone func(V) V) *func(V) V {
 	if clone == nil {
 		return nil
@@ -70,7 +109,7 @@ func (load loadManyFunc[V]) LoadMany(ctx context.Context, keys []string) (map[st
 	return erased.OfMap(items), err
 }
 
-// typedChangeOf adapts the function that the user passes to Update, so that it takes and returns erased.Value.
+// typedChangeOf adapts the function that the user passes to Update.
 func typedChangeOf[V any](change func(V, bool) (V, error)) write.Change {
 	return func(current erased.Value, exists bool) (erased.Value, error) {
 		next, err := change(erased.As[V](current), exists)

@@ -54,17 +54,18 @@ func writeItem(t *testing.T, f *fake, x *Index, change Change) (full string, _ e
 
 func TestAnItemMovesOnlyWhenOneOfItsTagsIsInvalidated(t *testing.T) {
 	for _, tags := range [][]string{{"a", "b"}, {"a", "a"}, {all}, {"a", "x&y=z"}} { // equal generations would cancel out
-		x := new(fake).index(tags...)
+		var f fake
+		x := f.index(tags...)
 		seen := []string{locate(t, x, 0)}
-		must(t, x.InvalidateTags(t.Context(), []string{"unrelated"}))
+		f.invalidate(x, "unrelated")
 		if got := locate(t, x, 0); got != seen[0] || KeyOf(got) != "k" {
 			t.Errorf("tags %q: the item moved from %q to %q", tags, seen[0], got)
 		}
 		for _, tag := range tags {
-			must(t, x.InvalidateTags(t.Context(), []string{tag}))
+			f.invalidate(x, tag)
 			seen = append(seen, locate(t, x, 0))
 		}
-		must(t, x.InvalidateAll(t.Context()))
+		f.invalidate(x, Everything)
 		if seen = append(seen, locate(t, x, 0)); len(distinct(seen)) != len(tags)+2 {
 			t.Errorf("tags %q: an invalidation did not move the item", tags)
 		}
@@ -119,7 +120,7 @@ func TestReadersShareASubstituteLocationDuringAnOutage(t *testing.T) {
 		t.Error("all readers must share one location that Redis never holds")
 	}
 	for name, end := range map[string]func(){
-		"an invalidation": func() { must(t, x.InvalidateAll(t.Context())) },
+		"an invalidation": func() { f.invalidate(x, Everything) },
 		"a deletion":      func() { _, _ = writeItem(t, &f, x, deleting) },
 	} {
 		locate(t, x, 0)
@@ -210,7 +211,7 @@ func TestNoReadFindsAnItemWhoseDeletionIsPending(t *testing.T) {
 			}
 			// Redis is back. L1 gets the generations, and then misses the push of a new one.
 			f.down, f.held = nil, maps.Clone(f.keys)
-			must(t, x.InvalidateAll(t.Context()))
+			f.invalidate(x, Everything)
 
 			location, err := read(x, Reader{Options: readthrough.Options{Flags: flags}, Loads: true})
 			must(t, err)

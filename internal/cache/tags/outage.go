@@ -43,7 +43,7 @@ type outage struct {
 	active atomic.Bool // records is not empty
 
 	mu      sync.Mutex
-	records map[string]*outageRecord // by tag name, or by an item's ownName
+	records map[string]*outageRecord // by tag name, or by an item's OwnName
 	clock   uint64                   // orders the values of unchangedSince
 	sweptAt localcache.Instant
 }
@@ -104,7 +104,7 @@ func (x *Index) prepareSubstitute(key string) (location string) {
 		}
 		latest = max(latest, tag.unchangedSince)
 	}
-	if item := o.use(ownName(key), now); item.unchangedSince < latest {
+	if item := o.use(OwnName(key), now); item.unchangedSince < latest {
 		x.Evict(location)
 		item.unchangedSince = o.clock
 	}
@@ -115,7 +115,7 @@ func (x *Index) prepareSubstitute(key string) (location string) {
 func (x *Index) prepareReal(location string) {
 	o, _ := x.lockOutage()
 	defer o.mu.Unlock()
-	if item := o.records[ownName(KeyOf(location))]; item != nil && item.realOutdated {
+	if item := o.records[OwnName(KeyOf(location))]; item != nil && item.realOutdated {
 		x.Evict(location)
 		item.realOutdated = false
 	}
@@ -131,7 +131,7 @@ func (x *Index) Answered(location string) {
 	}
 	o, now := x.lockOutage()
 	defer o.mu.Unlock()
-	o.use(ownName(key), now).realOutdated = true
+	o.use(OwnName(key), now).realOutdated = true
 }
 
 // Changed records the invalidation of a tag. The cache of generations calls it before each eviction.
@@ -146,12 +146,12 @@ func (x *Index) Changed(name string) {
 func (x *Index) outdateItems(keys ...string) {
 	if x.InOutage() {
 		for _, key := range keys {
-			x.outdate(ownName(key))
+			x.outdate(OwnName(key))
 		}
 	}
 }
 
-// outdate outdates the substitute copies of a tag's items, or of the item with that ownName.
+// outdate outdates the substitute copies of a tag's items, or of the item with that OwnName.
 func (x *Index) outdate(name string) {
 	o, _ := x.lockOutage()
 	defer o.mu.Unlock()

@@ -55,7 +55,7 @@ func namesIn(tagging string) (names []string) {
 }
 
 // RegistryKey returns the Redis key that lists the taggings of an item. tagsPrefix is the prefix of Index.TagKeys.
-func RegistryKey(tagsPrefix, key string) string { return tagsPrefix + ownName(key) }
+func RegistryKey(tagsPrefix, key string) string { return tagsPrefix + OwnName(key) }
 
 func (x *Index) registryKey(key string) string { return RegistryKey(x.TagKeys.Prefix, key) }
 

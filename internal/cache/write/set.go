@@ -115,7 +115,7 @@ func (w *Writer) Encode(key string, value erased.Value, override time.Duration) 
 
 func (w *Writer) ttl(key string, entry expiry.Entry, override time.Duration) time.Duration {
 	ttl := w.Expiry.Remote(entry, override)
-	w.Storing(key, ttl)
+	w.Reads.Storing(key, ttl)
 	return ttl
 }
 
@@ -164,7 +164,7 @@ func (w *Writer) markAndStore(
 		return err == nil, err
 	}
 	marker := l2.NewWriteMarker(w.TraceParent(ctx))
-	w.Storing(key, encoded.TTL) // tell the miss predictor that the marker causes an invalidation too
+	w.Reads.Storing(key, encoded.TTL) // tell the miss predictor that the marker causes an invalidation too
 	if err := w.Leases.Mark(ctx, w.Keys.Full(key), marker, w.LeaseTTL); err != nil {
 		if !send.NeedsOperator(err) {
 			return false, node.Outage(ctx, err, "the value is not stored, and Config.Store was not called")

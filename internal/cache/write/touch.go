@@ -46,7 +46,7 @@ func (w *Writer) ApplyTouch(ctx context.Context, key string, override time.Durat
 		return one(node.Outage(ctx, err, "the TTL may not be set"))
 	})
 	if shortened {
-		w.WarnOnce(readthrough.ShorteningTouch, "nearcache: Touch has shortened an item's TTL to Config.TTL: "+
+		w.Reads.WarnOnce(readthrough.ShorteningTouch, "nearcache: Touch has shortened an item's TTL to Config.TTL: "+
 			"pass the item's own TTL, as in Touch(ctx, key, nearcache.TTL(d))")
 	}
 	return result

@@ -96,7 +96,7 @@ func (w *Writer) awaitLock(
 	ctx context.Context, key string, lock *l2.Lock, since localcache.Instant,
 ) (acquired bool, err error) {
 	// Watch before the attempt, so that a release right after it is not missed.
-	pushed, release := w.Watch(strings.TrimPrefix(lock.Key, w.Keys.Prefix))
+	pushed, release := w.Reads.Watch(strings.TrimPrefix(lock.Key, w.Keys.Prefix))
 	defer release()
 	if err := cmp.Or(w.Check(key), background.Cause(ctx)); err != nil {
 		return false, err

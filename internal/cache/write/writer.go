@@ -70,6 +70,16 @@ type Node interface {
 	Unavailable(cache string, cause error) error
 }
 
+// Reads is the part of readthrough.Pipeline that a Writer uses.
+type Reads interface {
+	Watch(key string) (invalidated <-chan struct{}, release func())
+	WarnOnce(mistake readthrough.Mistake, message string)
+
+	// Storing is called with the value's TTL before each command that writes the key. inflight.MissPredictor then does
+	// not mistake that command's invalidation for a deletion.
+	Storing(key string, ttl time.Duration)
+}
+
 // Errors makes the errors that callers get. The root package implements it, because it declares their types.
 type Errors interface {
 	ForReader(error) error // makes ErrNotFound match Config.NotFound too
@@ -95,6 +105,7 @@ type Writer struct {
 	Leases     Leases
 	Tombstones Tombstones
 	Node       Node
+	Reads      Reads
 	Work       *background.Work // the node's
 	Pushes     *node.Pushes
 	LoaderInfo *node.LoaderInfo
@@ -104,12 +115,7 @@ type Writer struct {
 	Check func(key string) error
 	// Read reads an item for Update: see readthrough.Pipeline.ForUpdate.
 	Read        func(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error)
-	Watch       func(key string) (invalidated <-chan struct{}, release func())
 	TraceParent func(context.Context) string
-	WarnOnce    func(mistake readthrough.Mistake, message string)
-	// Storing is called with the value's TTL before each command that writes the key. inflight.MissPredictor then does
-	// not mistake that command's invalidation for a deletion.
-	Storing func(key string, ttl time.Duration)
 
 	// Defer leaves the invalidation of keys to the scope of ctx, and reports whether one is open. It may be nil.
 	Defer func(ctx context.Context, keys ...string) bool
@@ -125,14 +131,15 @@ type Writer struct {
 	Contexts reqctx.Keys // the context keys that Store and Remove look up
 	Logger   *slog.Logger
 
-	NoRedis bool // the client has no Redis, so a write caches nothing and only invalidates
+	NoRedis      bool // the client has no Redis, so a write caches nothing and only invalidates
+	LoadPerCall  bool // see nearcache.Config
+	HasSourceLag bool // likewise
 
 	// SetInvalidates means that a new value is itself an invalidation, as a tag's new generation is. ApplySetMany then
 	// remembers its keys, so that the node repeats the invalidation after a failover.
 	SetInvalidates bool
 
-	LoadPerCall                                     bool
-	LoadTimeout, LeaseTTL, RemoteTimeout, SourceLag time.Duration
+	LoadTimeout, LeaseTTL, RemoteTimeout time.Duration
 
 	queues          updateQueues
 	warnUncommitted sync.Once

@@ -1,0 +1,59 @@
+package nearcache
+
+import (
+	"context"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/audit"
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/write"
+	"github.com/go-nearcache/nearcache/internal/erased"
+)
+
+// A typedConfig is a nearcache.Config without its value type. That type documents the fields, and the root package sets
+// their defaults and validates them.
+type typedConfig struct {
+	Name, Prefix string
+	Values       typedValues // the value type, with Config.Codec and Config.Clone
+	Version      string
+
+	Load     readthrough.KeyLoader
+	LoadMany readthrough.BatchLoader
+	Entry    func(key string, value erased.Value) expiry.Entry
+	Store    func(ctx context.Context, key string, value erased.Value) error
+	Remove   func(ctx context.Context, key string) error
+
+	NotFound error
+	Errors   typedErrors // for NotFound; the root package sets it once that field is validated
+
+	TTL, LocalTTL, NegativeTTL, StaleWhileRevalidate time.Duration
+	LoadTimeout, SourceLag                           time.Duration
+	Jitter, RefreshAhead                             float64
+
+	MaxConcurrentLoads, MaxOrphanedLoads, MaxValueBytes, RefreshInvalidated int
+	LoadPerCall, RequestScoped, DetachedRefresh, NoMarkers                  bool
+
+	Shadow   audit.Options
+	FailSafe typedFailSafe
+
+	hiddenKeyBytes int // see keycodec.Space.Hidden
+}
+
+// typedFailSafe is nearcache.FailSafe.
+type typedFailSafe struct{ MaxAge, SoftTimeout, RetryAfter time.Duration }
+
+// HasLoader reports whether the config has Load or LoadMany.
+func (c typedConfig) HasLoader() bool { return c.Load != nil || c.LoadMany != nil }
+
+// Reloads reports whether every item can be loaded again.
+func (c typedConfig) Reloads() bool { return c.HasLoader() || c.LoadPerCall }
+
+// typedErrors makes the errors of one cache. The root package implements it, because it declares their types.
+type typedErrors interface {
+	readthrough.Errors
+	write.Errors
+
+	// WithErrNotFound makes an error that reports Config.NotFound match ErrNotFound too.
+	WithErrNotFound(error) error
+}
