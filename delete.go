@@ -2,6 +2,8 @@ package nearcache
 
 import (
 	"context"
+
+	"github.com/go-nearcache/nearcache/internal/cache/typed"
 )
 
 // Delete removes the item from Redis and from every node, and keeps a running load of it from being stored. With
@@ -33,7 +35,7 @@ func (c *Cache[V]) DeleteMany(ctx context.Context, keys []string) error {
 // [ErrUnavailable]. The node does not repeat a failed Clear, unlike [Client.InvalidatePrefix]. Clear fails inside
 // [DeferInvalidations].
 func (c *Cache[V]) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
-	return c.core.Clear(ctx, typedBulkOptions(options))
+	return c.core.Clear(ctx, typed.BulkOptions(options))
 }
 
 // BulkOptions limit the rate of Warm and Clear, so that these calls do not overload Redis or the database.

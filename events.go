@@ -3,6 +3,8 @@ package nearcache
 import (
 	"context"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/cache/typed"
 )
 
 // An EventKind says what happened to an item.
@@ -45,16 +47,16 @@ func (c *Cache[V]) Events(ctx context.Context, buffer int) <-chan Event {
 	return subscribe(ctx, c.core, buffer)
 }
 
-func subscribe(ctx context.Context, core typedCore, buffer int) <-chan Event {
+func subscribe(ctx context.Context, core typed.Core, buffer int) <-chan Event {
 	events := make(eventChannel, max(buffer, 1))
 	core.Subscribe(ctx, events)
 	return events
 }
 
-// An eventChannel implements typedSubscriber.
+// An eventChannel implements typed.Subscriber.
 type eventChannel chan Event
 
-func (c eventChannel) Offer(e typedEvent) (accepted bool) {
+func (c eventChannel) Offer(e typed.Event) (accepted bool) {
 	select {
 	case c <- Event{Kind: EventKind(e.Kind), Key: e.Key, Cause: e.Cause, Err: e.Err, At: e.At}:
 		return true

@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/typed"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -89,17 +90,17 @@ type RemoteExplanation struct {
 	Err      error         // why Redis did not answer
 }
 
-// explain must not be inlined, or the user's package would compile the types inside a cache: see typedCore.
+// explain must not be inlined, or the user's package would compile the types inside a cache: see typed.Core.
 //
 //go:noinline
-func explain(ctx context.Context, core typedCore, key string) Explanation {
-	if tagged, ok := core.(*typedTagged); ok {
+func explain(ctx context.Context, core typed.Core, key string) Explanation {
+	if tagged, ok := core.(*typed.Tagged); ok {
 		return explainTagged(ctx, tagged, key)
 	}
-	return explainPlain(ctx, core.(*typedCache), key)
+	return explainPlain(ctx, core.(*typed.Cache), key)
 }
 
-func explainTagged(ctx context.Context, tagged *typedTagged, key string) Explanation {
+func explainTagged(ctx context.Context, tagged *typed.Tagged, key string) Explanation {
 	items, location, err := tagged.Locate(ctx, key)
 	if err != nil {
 		return Explanation{Key: key, Remote: RemoteExplanation{Err: err}}
@@ -109,7 +110,7 @@ func explainTagged(ctx context.Context, tagged *typedTagged, key string) Explana
 	return e
 }
 
-func explainPlain(ctx context.Context, cache *typedCache, key string) Explanation {
+func explainPlain(ctx context.Context, cache *typed.Cache, key string) Explanation {
 	p := cache.Reads
 	hash, s := p.View.Key(key), p.Node.Servers.Of(p.Keys.Prefix, key)
 	e := Explanation{

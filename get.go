@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/typed"
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
@@ -31,7 +32,7 @@ func (c *Cache[V]) Get(ctx context.Context, key string, options ...ReadOption) (
 	if hit != nil {
 		return readthrough.CopyForReader(*erased.After[V](hit), c.clone), nil
 	}
-	return typedForReader(value, err, c.clone)
+	return typed.ForReader(value, err, c.clone)
 }
 
 // GetFunc is [Cache.Get] with a loader for this call in place of Config.Load. Use it for a data source that only the
@@ -52,8 +53,8 @@ func (c *Cache[V]) Get(ctx context.Context, key string, options ...ReadOption) (
 func (c *Cache[V]) GetFunc(
 	ctx context.Context, key string, load func(ctx context.Context, key string) (V, error), options ...ReadOption,
 ) (V, error) {
-	answer := c.core.GetItem(ctx, key, typedLoaderOf(load), readOptions(options))
-	return typedForReader(answer.Value, answer.Err, c.clone)
+	answer := c.core.GetItem(ctx, key, typed.LoaderOf(load), readOptions(options))
+	return typed.ForReader(answer.Value, answer.Err, c.clone)
 }
 
 // An Item is a value with its source and its freshness: see [Cache.GetItem].
@@ -120,11 +121,11 @@ func (c *Cache[V]) GetItem(ctx context.Context, key string, options ...ReadOptio
 func (c *Cache[V]) GetItemFunc(
 	ctx context.Context, key string, load func(ctx context.Context, key string) (V, error), options ...ReadOption,
 ) (Item[V], error) {
-	return itemForReader(c.core.GetItem(ctx, key, typedLoaderOf(load), readOptions(options)), c.clone)
+	return itemForReader(c.core.GetItem(ctx, key, typed.LoaderOf(load), readOptions(options)), c.clone)
 }
 
 func itemForReader[V any](a readthrough.Result, clone *func(V) V) (Item[V], error) {
-	value, err := typedForReader(a.Value, a.Err, clone)
+	value, err := typed.ForReader(a.Value, a.Err, clone)
 	return Item[V]{
 		Value: value, Source: Source(a.Source),
 		Stale: a.Stale, Revalidating: a.Revalidating, Age: a.Age, Reason: a.Reason,
@@ -138,7 +139,7 @@ func itemForReader[V any](a readthrough.Result, clone *func(V) V) (Item[V], erro
 // first ten. Options and bounds are those of Get. Options.RemoteTimeout applies to each round trip. When ctx ends,
 // running loads go on for later readers, and queued loads that no reader waits for are dropped.
 func (c *Cache[V]) GetMany(ctx context.Context, keys []string, options ...ReadOption) (map[string]V, error) {
-	return typedManyForReader(ctx, c.core, keys, nil, readOptions(options), c.clone)
+	return typed.ManyForReader(ctx, c.core, keys, nil, readOptions(options), c.clone)
 }
 
 // GetManyFunc is [Cache.GetMany] with a loader for this call. The rules of Config.LoadMany and [Cache.GetFunc] apply.
@@ -156,7 +157,7 @@ func (c *Cache[V]) GetManyFunc(
 	ctx context.Context, keys []string, load func(ctx context.Context, keys []string) (map[string]V, error),
 	options ...ReadOption,
 ) (map[string]V, error) {
-	return typedManyForReader(ctx, c.core, keys, typedBatchLoaderOf(load), readOptions(options), c.clone)
+	return typed.ManyForReader(ctx, c.core, keys, typed.BatchLoaderOf(load), readOptions(options), c.clone)
 }
 
 // Warm reads items into L1, and from the database into Redis if necessary. Use it so that a new node does not start
@@ -164,5 +165,5 @@ func (c *Cache[V]) GetManyFunc(
 // the others. The error then joins a KeyError for each of the first hundred. A batch that L1 lacks costs a fence, and a
 // loaded item one more read of Redis. With Config.LoadPerCall, Warm skips the items that Redis lacks.
 func (c *Cache[V]) Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
-	return c.core.Warm(ctx, keys, typedBulkOptions(options))
+	return c.core.Warm(ctx, keys, typed.BulkOptions(options))
 }

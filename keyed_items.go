@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/typed"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
@@ -28,7 +29,7 @@ type Items[V any] interface {
 }
 
 // keyedCalls implement the methods of a Keyed. Go compiles a generic method in every package that uses its type, but
-// these closures only in the package that calls NewKeyed: see typedCore.
+// these closures only in the package that calls NewKeyed: see typed.Core.
 type keyedCalls[K comparable, V any] struct {
 	get         func(context.Context, K, []ReadOption) (V, error)
 	getFunc     func(context.Context, K, func(context.Context, K) (V, error), []ReadOption) (V, error)
@@ -274,11 +275,11 @@ func (f failing) Explain(context.Context, string) Explanation {
 
 // An ownCache is a Cache or a Tagged. An assertion to those types would compile both for each user of NewKeyed.
 type ownCache[V any] interface {
-	parts() (core typedCore, clone *func(V) V)
+	parts() (core typed.Core, clone *func(V) V)
 }
 
-func (c *Cache[V]) parts() (typedCore, *func(V) V)  { return c.core, c.clone }
-func (t *Tagged[V]) parts() (typedCore, *func(V) V) { return t.core, t.clone }
+func (c *Cache[V]) parts() (typed.Core, *func(V) V)  { return c.core, c.clone }
+func (t *Tagged[V]) parts() (typed.Core, *func(V) V) { return t.core, t.clone }
 
 // unlessWrapper returns cache if this package declares its type, and otherwise nil. A wrapper that embeds a Cache also
 // has the method of ownCache, but Keyed must call the wrapper's GetMany.
@@ -307,7 +308,7 @@ func manyByKey[K comparable, V any](
 		loader = load
 	}
 	core, clone := cache.parts()
-	found, err := typedReadByPosition(ctx, core, texts, loader, readOptions(options))
+	found, err := typed.ReadByPosition(ctx, core, texts, loader, readOptions(options))
 	items := make(map[K]V, found.Count)
 	for i, key := range keys {
 		if clone != nil {

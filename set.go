@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/typed"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
@@ -79,7 +80,7 @@ func (c *Cache[V]) SetMany(ctx context.Context, items map[string]V, options ...W
 func (c *Cache[V]) Update(
 	ctx context.Context, key string, change func(current V, exists bool) (V, error), options ...WriteOption,
 ) (V, error) {
-	value, err := c.core.Update(ctx, key, typedChangeOf(change), writeOptions(options))
+	value, err := c.core.Update(ctx, key, typed.ChangeOf(change), writeOptions(options))
 	return erased.As[V](value), err
 }
 

@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 )
 
 // Get is the hit path. It must not allocate or block: measure changes with "make bench".
-func (c *typedCache) Get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error) {
+func (c *Cache) Get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error) {
 	p := c.Reads
 	hash, now := p.View.Key(key), localcache.Now()
 	if deferral.Any() && deferral.SlotOfKey(hash).Marked() && c.isChanged(deferral.Of(ctx), key) {
@@ -33,7 +33,7 @@ func (c *typedCache) Get(ctx context.Context, key string, o readthrough.Options)
 }
 
 // GetItem reads one item. load is the loader of GetFunc, or nil.
-func (c *typedCache) GetItem(
+func (c *Cache) GetItem(
 	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
 ) readthrough.Result {
 	if load != nil && o.MayLoad() {
@@ -53,7 +53,7 @@ func (c *typedCache) GetItem(
 }
 
 // GetMany reads a batch. load is the loader of GetManyFunc, or nil.
-func (c *typedCache) GetMany(
+func (c *Cache) GetMany(
 	ctx context.Context, keys []string, load readthrough.BatchLoader, o readthrough.Options,
 	items readthrough.Collector,
 ) error {
@@ -71,7 +71,7 @@ func (c *typedCache) GetMany(
 }
 
 // withUserKeys removes from each key what the user has not passed: see keycodec.Space.Hidden. It changes the slice.
-func (c *typedCache) withUserKeys(failures []readthrough.Failure) []readthrough.Failure {
+func (c *Cache) withUserKeys(failures []readthrough.Failure) []readthrough.Failure {
 	for i := range failures {
 		failures[i].Key = c.Reads.Keys.User(failures[i].Key)
 	}
@@ -79,7 +79,7 @@ func (c *typedCache) withUserKeys(failures []readthrough.Failure) []readthrough.
 }
 
 // joinFailures returns the error of a batch, or nil if no key has failed. unlisted counts further failures.
-func (c *typedCache) joinFailures(failures []readthrough.Failure, unlisted int) error {
+func (c *Cache) joinFailures(failures []readthrough.Failure, unlisted int) error {
 	if len(failures) == 0 {
 		return nil
 	}
@@ -87,10 +87,10 @@ func (c *typedCache) joinFailures(failures []readthrough.Failure, unlisted int) 
 }
 
 // Bypass returns the tiers that reads skip: see nearcache.Bypass.
-func (c *typedCache) Bypass() (flags uint8) { return uint8(c.Reads.Flags() & readthrough.Bypass) }
+func (c *Cache) Bypass() (flags uint8) { return uint8(c.Reads.Flags() & readthrough.Bypass) }
 
 // SetBypass sets the tiers that reads skip.
-func (c *typedCache) SetBypass(flags uint8) {
+func (c *Cache) SetBypass(flags uint8) {
 	c.Reads.Replace(readthrough.Bypass, readthrough.Flags(flags))
 	if readthrough.Flags(flags)&readthrough.BypassL1 != 0 {
 		c.client.Node.Inputs.Bypass(c.Reads.Keys.Prefix)

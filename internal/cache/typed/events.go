@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -11,8 +11,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// An typedEvent is a nearcache.Event.
-type typedEvent struct {
+// An Event is a nearcache.Event.
+type Event struct {
 	Kind       uint8
 	Key, Cause string
 	Err        error
@@ -28,25 +28,25 @@ const (
 	eventFlush
 )
 
-// A typedSubscriber receives the events of one cache. It must be comparable. Its methods are called one at a time.
-type typedSubscriber interface {
-	Offer(typedEvent) (accepted bool) // must not block
-	Close()                           // no further event follows
+// A Subscriber receives the events of one cache. It must be comparable. Its methods are called one at a time.
+type Subscriber interface {
+	Offer(Event) (accepted bool) // must not block
+	Close()                      // no further event follows
 }
 
 // A feed delivers the events of one cache to its subscribers, and its hits to InspectHandler. It implements
 // readthrough.Events.
 type feed struct {
-	cache     *typedCache
+	cache     *Cache
 	hidesHits bool // from InspectHandler, because the keys are no items
 
-	mu          sync.Mutex                      // guards the fields below, readthrough.Subscribed, and the subscribers
-	subscribers map[typedSubscriber]func() bool // each with the function that stops watching its context
+	mu          sync.Mutex                 // guards the fields below, readthrough.Subscribed, and the subscribers
+	subscribers map[Subscriber]func() bool // each with the function that stops watching its context
 	closed      bool
 }
 
 // Subscribe passes the cache's events to a subscriber, until ctx ends or the cache closes.
-func (c *typedCache) Subscribe(ctx context.Context, subscriber typedSubscriber) {
+func (c *Cache) Subscribe(ctx context.Context, subscriber Subscriber) {
 	f := &c.feed
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -64,7 +64,7 @@ func (c *typedCache) Subscribe(ctx context.Context, subscriber typedSubscriber) 
 }
 
 // remove ends a subscription unless it has ended. The caller holds the lock.
-func (f *feed) remove(subscriber typedSubscriber) {
+func (f *feed) remove(subscriber Subscriber) {
 	if stop := f.subscribers[subscriber]; stop != nil {
 		stop()
 		subscriber.Close()
@@ -101,7 +101,7 @@ func (f *feed) send(kind uint8, key, cause string, err error) {
 	if p.Flags()&readthrough.Subscribed == 0 {
 		return
 	}
-	event := typedEvent{Kind: kind, Key: strings.Clone(p.Keys.User(key)), Cause: cause, Err: err, At: time.Now()}
+	event := Event{Kind: kind, Key: strings.Clone(p.Keys.User(key)), Cause: cause, Err: err, At: time.Now()}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for subscriber := range f.subscribers {

@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 )
 
 // Invalidate deletes Redis keys, or defers that. A relay does not act for the user, so it gets no warning or scope.
-func (c *typedClient) Invalidate(ctx context.Context, keys []string) error {
+func (c *Client) Invalidate(ctx context.Context, keys []string) error {
 	if !relay.IsDelivery(ctx) {
 		c.warnOfMistakenKeys("Client.Invalidate", keys)
 		c.checkScope(ctx, keys...)
@@ -28,7 +28,7 @@ func (c *typedClient) Invalidate(ctx context.Context, keys []string) error {
 
 // deleteKeys deletes Redis keys, and the items of Tagged caches that the keys name. It writes tombstones that last at
 // least goneTTL, so that a disconnected node's FailSafe learns of the deletion later.
-func (c *typedClient) deleteKeys(ctx context.Context, keys []string, goneTTL time.Duration) error {
+func (c *Client) deleteKeys(ctx context.Context, keys []string, goneTTL time.Duration) error {
 	if err := checkRedisKeys(keys); err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func checkRedisKeys(keys []string) error {
 }
 
 // InvalidatePrefix deletes every Redis key under a prefix.
-func (c *typedClient) InvalidatePrefix(ctx context.Context, prefix string) error {
+func (c *Client) InvalidatePrefix(ctx context.Context, prefix string) error {
 	if prefix == "" {
 		return fmt.Errorf("%w: an empty prefix is that of every key of the server: name one", errs.ErrInvalidKey)
 	}
@@ -86,7 +86,7 @@ func (c *typedClient) InvalidatePrefix(ctx context.Context, prefix string) error
 const forgottenFor = 30 * 24 * time.Hour
 
 // Forget deletes Redis keys, and the copies of their items that Invalidate leaves behind.
-func (c *typedClient) Forget(ctx context.Context, keys []string) error {
+func (c *Client) Forget(ctx context.Context, keys []string) error {
 	c.warnOfMistakenKeys("Forget", keys)
 	err := c.deleteKeys(ctx, keys, forgottenFor)
 	if errors.Is(err, errs.ErrClosed) || errors.Is(err, errs.ErrInvalidKey) || c.Node.NoRedis {

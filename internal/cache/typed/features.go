@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 )
 
 // attachFeatures connects the features that the config asks for to the read path.
-func (c *typedCache) attachFeatures(config typedConfig) {
+func (c *Cache) attachFeatures(config Config) {
 	p := c.Reads
 	c.feed.cache = c
 	p.Events = &c.feed
@@ -45,7 +45,7 @@ func (c *typedCache) attachFeatures(config typedConfig) {
 	p.Set(readthrough.Sampled, len(p.Samplers) > 0 || p.Node.OnModified != nil)
 }
 
-func (c *typedCache) attachFailSafe(config typedConfig) {
+func (c *Cache) attachFailSafe(config Config) {
 	n, p := c.client.Node, c.Reads
 	prefix := config.Prefix
 	var keyTracking *failsafe.KeyTracking
@@ -68,7 +68,7 @@ func (c *typedCache) attachFailSafe(config typedConfig) {
 }
 
 // attachRefresh is for Config.RefreshAhead and Config.StaleWhileRevalidate.
-func (c *typedCache) attachRefresh(config typedConfig) {
+func (c *Cache) attachRefresh(config Config) {
 	p := c.Reads
 	if config.RefreshAhead > 0 {
 		p.Origins = p.Node.Origins
@@ -85,7 +85,7 @@ func (c *typedCache) attachRefresh(config typedConfig) {
 }
 
 // attachRereads is for Config.RefreshInvalidated.
-func (c *typedCache) attachRereads(config typedConfig) {
+func (c *Cache) attachRereads(config Config) {
 	p := c.Reads
 	c.hot = &refresh.Hot{
 		Spawn:     p.Lifetime.Go,
@@ -101,13 +101,13 @@ func (c *typedCache) attachRereads(config typedConfig) {
 	p.Samplers = append(p.Samplers, c.hot)
 }
 
-func (c *typedCache) refreshAdvisor() refresh.Advisor {
+func (c *Cache) refreshAdvisor() refresh.Advisor {
 	return refresh.Advisor{Logger: c.client.Node.Logger, Cache: c.Name()}
 }
 
 // reread reads invalidated hot keys back into L1 in the background. It ignores errors, because the next reader of the
 // key tries again.
-func (c *typedCache) reread(
+func (c *Cache) reread(
 	ctx context.Context, keys []string, origin reqctx.Origin, mode readthrough.RereadMode,
 ) (unstorable map[string]bool) {
 	if c.Bypass() != 0 {

@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"fmt"
@@ -16,7 +16,7 @@ import (
 // This file guards the user's codec and Config.Entry, which may panic or return a nil pointer as an error. Package
 // readthrough guards loaders, and package write guards Config.Store and Config.Remove.
 
-func (c *typedCache) newCodec(config typedConfig, keys keycodec.Space) *valuecodec.Codec {
+func (c *Cache) newCodec(config Config, keys keycodec.Space) *valuecodec.Codec {
 	values := config.Values
 	return &valuecodec.Codec{
 		Keys:       keys,
@@ -35,7 +35,7 @@ func (c *typedCache) newCodec(config typedConfig, keys keycodec.Space) *valuecod
 }
 
 // guardDecode is guardCodec for Decode, whose error must also match ErrNotFound if it matches Config.NotFound.
-func guardDecode(config typedConfig) func([]byte) (erased.Value, error) {
+func guardDecode(config Config) func([]byte) (erased.Value, error) {
 	public := config.Errors
 	decode := guardCodec(public, "Decode", config.Values.Decode)
 	if config.NotFound == nil {
@@ -48,7 +48,7 @@ func guardDecode(config typedConfig) func([]byte) (erased.Value, error) {
 }
 
 // guardCodec returns a function of the codec that returns an error in place of a panic.
-func guardCodec[From, To any](public typedErrors, name string, convert func(From) (To, error)) func(From) (To, error) {
+func guardCodec[From, To any](public Errors, name string, convert func(From) (To, error)) func(From) (To, error) {
 	return func(from From) (to To, err error) {
 		defer func() {
 			if r := recover(); r != nil {
@@ -60,7 +60,7 @@ func guardCodec[From, To any](public typedErrors, name string, convert func(From
 	}
 }
 
-func (c *typedCache) newExpiry(config typedConfig) *expiry.Policy {
+func (c *Cache) newExpiry(config Config) *expiry.Policy {
 	return &expiry.Policy{
 		TTL:                  config.TTL,
 		LocalTTL:             config.LocalTTL,
@@ -73,7 +73,7 @@ func (c *typedCache) newExpiry(config typedConfig) *expiry.Policy {
 }
 
 // guardEntry adapts Config.Entry, or returns nil without one. The adapter also warns of a TTL without a unit.
-func (c *typedCache) guardEntry(
+func (c *Cache) guardEntry(
 	entry func(string, erased.Value) expiry.Entry,
 ) func(string, erased.Value) (expiry.Entry, error) {
 	if entry == nil {

@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -18,7 +18,7 @@ import (
 // This file warns of probable mistakes of the program. The calls still succeed, because they may be intended.
 
 // warnOfMistakenPrefix warns if Config.Prefix is AllKeys or a pattern.
-func (c *typedCache) warnOfMistakenPrefix() {
+func (c *Cache) warnOfMistakenPrefix() {
 	n, name := c.client.Node, slog.String("cache", c.Name())
 	if !n.NoRedis {
 		n.WarnOfAllKeys(c.Reads.Keys.Prefix, name)
@@ -31,7 +31,7 @@ func (c *typedCache) warnOfMistakenPrefix() {
 // Without Config.Load, every read of an uncached item returns ErrNotFound, as if the row did not exist. That may be
 // intended, so the log line has the level Info. The error cannot carry the advice, because programs compare ErrNotFound
 // with ==.
-func (c *typedCache) noteMiss(_ string, err error) {
+func (c *Cache) noteMiss(_ string, err error) {
 	c.entry.LoaderInfo.NoteRead()
 	if c.entry.LoaderInfo.HasLoader() || c.loaderNoted.Load() {
 		return
@@ -47,7 +47,7 @@ func (c *typedCache) noteMiss(_ string, err error) {
 // choose their keys, and would use up the warning.
 //
 // It also turns off noteMiss's advice to set Config.Load, because a cache that the program writes may need no loader.
-func (c *typedCache) noteWrite(keys ...string) {
+func (c *Cache) noteWrite(keys ...string) {
 	for _, key := range keys {
 		if keycodec.RepeatsPrefix(key, c.userPrefix) {
 			c.Reads.WarnOnce(readthrough.DoubledPrefix, "nearcache: a key begins with the prefix, "+
@@ -61,14 +61,14 @@ func (c *typedCache) noteWrite(keys ...string) {
 
 // checkWrite returns an error if the key is invalid or the cache is closed. It first warns of a key that already has
 // the cache's prefix: see noteWrite.
-func (c *typedCache) checkWrite(key string) error {
+func (c *Cache) checkWrite(key string) error {
 	c.noteWrite(key)
 	return c.Reads.Check(key)
 }
 
 // warnOfMistakenKeys warns if a call that takes Redis keys has probably received an item key ("42") or a pattern
 // ("user:*").
-func (c *typedClient) warnOfMistakenKeys(call string, keys []string) {
+func (c *Client) warnOfMistakenKeys(call string, keys []string) {
 	isForeign := func(key string) bool { return key != "" && !c.isUnderPrefix(key) }
 	if slices.ContainsFunc(keys, isForeign) {
 		c.Node.WarnOnce("nearcache: a key of " + call + " is under none of the prefixes, so it names no cached item: " +
@@ -82,20 +82,20 @@ func (c *typedClient) warnOfMistakenKeys(call string, keys []string) {
 
 // isUnderPrefix reports whether a Redis key is under Options.Prefixes, or under a cache's prefix if that option is
 // empty. It is true if the client knows no prefix.
-func (c *typedClient) isUnderPrefix(key string) bool {
+func (c *Client) isUnderPrefix(key string) bool {
 	if len(c.Node.Prefixes) > 0 {
 		return lists.UnderOneOf(key, c.Node.Prefixes)
 	}
 	for range c.Node.Caches.Holders(key) {
 		return true
 	}
-	isItem := func(t *typedTagged) bool { return strings.HasPrefix(key, t.prefix) }
+	isItem := func(t *Tagged) bool { return strings.HasPrefix(key, t.prefix) }
 	return len(c.Node.Caches.All()) == 0 || slices.ContainsFunc(c.TaggedCaches(), isItem)
 }
 
 // warnOfMistakenPrefix logs that InvalidatePrefix probably deletes nothing. It omits the prefix, which may contain a
 // key.
-func (c *typedClient) warnOfMistakenPrefix(prefix string) {
+func (c *Client) warnOfMistakenPrefix(prefix string) {
 	covers := func(known string) bool { return strings.HasPrefix(known, prefix) }
 	coversCache := func(entry *node.Cache) bool { return covers(entry.Prefix) }
 	isWider := slices.ContainsFunc(c.Node.Prefixes, covers) || slices.ContainsFunc(c.Node.Caches.All(), coversCache)
@@ -114,7 +114,7 @@ func (c *typedClient) warnOfMistakenPrefix(prefix string) {
 func lacksScope(ctx context.Context) bool { return deferral.InRun() && !deferral.Of(ctx).IsOpen() }
 
 // checkScope warns if an invalidation of this cache lacks its scope.
-func (c *typedCache) checkScope(ctx context.Context) {
+func (c *Cache) checkScope(ctx context.Context) {
 	if lacksScope(ctx) {
 		c.client.warnOfMissingScope(&c.entry)
 	}
@@ -122,7 +122,7 @@ func (c *typedCache) checkScope(ctx context.Context) {
 
 // checkScope warns if an invalidation of Redis keys, or of a prefix of one cache's keys, lacks its scope. It cannot see
 // a cache that the client has not opened.
-func (c *typedClient) checkScope(ctx context.Context, keys ...string) {
+func (c *Client) checkScope(ctx context.Context, keys ...string) {
 	if !lacksScope(ctx) {
 		return
 	}
@@ -140,7 +140,7 @@ func (c *typedClient) checkScope(ctx context.Context, keys ...string) {
 }
 
 // warnOfMissingScope logs nothing for a cache without a loader, because no reader can cache the old row there.
-func (c *typedClient) warnOfMissingScope(entry *node.Cache) {
+func (c *Client) warnOfMissingScope(entry *node.Cache) {
 	if entry.LoaderInfo.HasLoader() {
 		c.Node.WarnOnce("nearcache: an invalidation inside DeferInvalidations has another context, "+
 			"so it does not wait for the commit, and the old row can stay cached: "+

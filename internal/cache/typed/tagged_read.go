@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -14,8 +14,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// Get reads an item. It returns L1's record after a hit: see typedCore.
-func (t *typedTagged) Get(
+// Get reads an item. It returns L1's record after a hit: see Core.
+func (t *Tagged) Get(
 	ctx context.Context, key string, o readthrough.Options,
 ) (*readthrough.Record, erased.Value, error) {
 	hit, answer := t.read(ctx, key, nil, o)
@@ -23,7 +23,7 @@ func (t *typedTagged) Get(
 }
 
 // GetItem reads an item. load is the loader of GetFunc, or nil.
-func (t *typedTagged) GetItem(
+func (t *Tagged) GetItem(
 	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
 ) readthrough.Result {
 	// Record that the cache has a loader, for Health.Serving. Do it first, because read returns early if the tags
@@ -40,7 +40,7 @@ func (t *typedTagged) GetItem(
 
 // read looks up the generations of the item's tags, and then the item. It returns L1's record after a hit, or else the
 // result of the full read path. A hit must not allocate.
-func (t *typedTagged) read(
+func (t *Tagged) read(
 	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
 ) (hit *readthrough.Record, answer readthrough.Result) {
 	p, reader := t.items.Reads, t.reader(o, load != nil)
@@ -84,13 +84,13 @@ func (t *typedTagged) read(
 // reader returns the options with which the index reads the tags of an item. It copies the cache's BypassRedis into the
 // options, so that the bypass lasts for the whole read. Otherwise a read could skip its item's pending deletion during
 // the bypass, and then fetch the deleted value after the bypass has ended.
-func (t *typedTagged) reader(o readthrough.Options, hasLoader bool) tags.Reader {
+func (t *Tagged) reader(o readthrough.Options, hasLoader bool) tags.Reader {
 	o.Flags |= t.items.Reads.Flags() & readthrough.BypassRedis
 	return tags.Reader{Options: o, Loads: hasLoader || t.items.Reads.Reloads() || !o.MayLoad(), StopsAtChanged: true}
 }
 
 // noteUnlocated records, for Health.Serving, a read that has failed before it reached the item.
-func (t *typedTagged) noteUnlocated(o readthrough.Options) {
+func (t *Tagged) noteUnlocated(o readthrough.Options) {
 	if o.MayLoad() {
 		t.items.entry.LoaderInfo.NoteRead()
 	}
@@ -98,14 +98,14 @@ func (t *typedTagged) noteUnlocated(o readthrough.Options) {
 
 // noteTagMiss gets the name of each tag whose generation L1 lacks. If items really have a tag such as "tenant:*", it
 // turns off the warning of InvalidateTags.
-func (t *typedTagged) noteTagMiss(name string, _ error) {
+func (t *Tagged) noteTagMiss(name string, _ error) {
 	if keycodec.LooksLikePattern(name) && !tags.IsBuiltIn(name) {
 		t.items.Reads.Excuse(readthrough.PatternTag)
 	}
 }
 
 // GetMany locates a batch of items, and reads those that it could locate. load is the loader of GetManyFunc, or nil.
-func (t *typedTagged) GetMany(
+func (t *Tagged) GetMany(
 	ctx context.Context, keys []string, load readthrough.BatchLoader, o readthrough.Options,
 	items readthrough.Collector,
 ) error {
@@ -143,7 +143,7 @@ func (t *typedTagged) GetMany(
 }
 
 // noteAnswers passes the locations of a batch that have not failed to tags.Index.Answered.
-func (t *typedTagged) noteAnswers(locations []string, failures []readthrough.Failure) {
+func (t *Tagged) noteAnswers(locations []string, failures []readthrough.Failure) {
 	var failed map[string]bool
 	for _, failure := range failures {
 		lists.Put(&failed, failure.Key, true)
@@ -163,7 +163,7 @@ func (b byUserKey) Collect(location string, hit *readthrough.Record, value erase
 }
 
 // Warm reads items into L1. It stops at a key whose tags cannot be read.
-func (t *typedTagged) Warm(ctx context.Context, keys iter.Seq[string], options typedBulkOptions) error {
+func (t *Tagged) Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
 	var failed error
 	err := t.items.Warm(ctx, func(yield func(string) bool) {
 		for batch := range lists.Batches(keys, readthrough.MaxBatch) {
@@ -180,11 +180,11 @@ func (t *typedTagged) Warm(ctx context.Context, keys iter.Seq[string], options t
 }
 
 // Locate returns an item's location in the cache of the items, for Explain. It stores nothing.
-func (t *typedTagged) Locate(ctx context.Context, key string) (items *typedCache, location string, err error) {
+func (t *Tagged) Locate(ctx context.Context, key string) (items *Cache, location string, err error) {
 	reader := tags.Reader{Options: readthrough.Options{Flags: readthrough.NoStore}}
 	location, err = t.index.Locate(ctx, key, reader)
 	return &t.items, location, err
 }
 
 // Tags returns the tags of an item.
-func (t *typedTagged) Tags(key string) []string { return t.index.Tags(key) }
+func (t *Tagged) Tags(key string) []string { return t.index.Tags(key) }

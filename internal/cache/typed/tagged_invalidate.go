@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -23,7 +23,7 @@ import (
 //  3. replaceGenerations writes a random value to each tag's Redis key, as SetMany does. Every node then evicts the old
 //     generation, as it would any item.
 //  4. If that write fails, replaceGenerations deletes the keys, and the next reader creates a new generation.
-func (t *typedTagged) InvalidateTags(ctx context.Context, userTags []string) error {
+func (t *Tagged) InvalidateTags(ctx context.Context, userTags []string) error {
 	if slices.ContainsFunc(userTags, keycodec.LooksLikePattern) {
 		t.items.Reads.WarnOnce(readthrough.PatternTag, "nearcache: a tag is not a pattern, so its * matches only "+
 			"itself: name each tag, give the items a common tag, or use InvalidateAll")
@@ -39,7 +39,7 @@ func (t *typedTagged) InvalidateTags(ctx context.Context, userTags []string) err
 }
 
 // InvalidateAll is InvalidateTags for the tag that every item has.
-func (t *typedTagged) InvalidateAll(ctx context.Context) error {
+func (t *Tagged) InvalidateAll(ctx context.Context) error {
 	t.items.checkScope(ctx)
 	if t.deferTags(ctx, tags.Everything) {
 		return nil
@@ -47,12 +47,12 @@ func (t *typedTagged) InvalidateAll(ctx context.Context) error {
 	return t.renewAll(ctx)
 }
 
-func (t *typedTagged) renewAll(ctx context.Context) error {
+func (t *Tagged) renewAll(ctx context.Context) error {
 	return t.renew(ctx, []string{tags.Name(tags.Everything)})
 }
 
 // renew replaces the generations of the named tags on all nodes, at once.
-func (t *typedTagged) renew(ctx context.Context, names []string) error {
+func (t *Tagged) renew(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
@@ -68,7 +68,7 @@ func (t *typedTagged) renew(ctx context.Context, names []string) error {
 }
 
 // replaceGenerations writes new generations to Redis, and deletes those that it could not write.
-func (t *typedTagged) replaceGenerations(ctx context.Context, names []string) error {
+func (t *Tagged) replaceGenerations(ctx context.Context, names []string) error {
 	writes := t.generations.writes
 	distinct := slices.Compact(slices.Sorted(slices.Values(names)))
 	generations := lists.Map(distinct, func(string) erased.Value { return erased.Of(new(tags.NewGeneration())) })
@@ -98,7 +98,7 @@ func (t *typedTagged) replaceGenerations(ctx context.Context, names []string) er
 }
 
 // Clear invalidates all items, and then deletes them to free memory in Redis.
-func (t *typedTagged) Clear(ctx context.Context, options typedBulkOptions) (removed int64, err error) {
+func (t *Tagged) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
 	if err := refuseScan(ctx, "Clear"); err != nil {
 		return 0, err
 	}
@@ -112,17 +112,17 @@ func (t *typedTagged) Clear(ctx context.Context, options typedBulkOptions) (remo
 }
 
 // DeleteMany deletes items.
-func (t *typedTagged) DeleteMany(ctx context.Context, keys []string) error {
+func (t *Tagged) DeleteMany(ctx context.Context, keys []string) error {
 	return t.deleteAs(ctx, "delete", keys)
 }
 
 // Invalidate is DeleteMany, because a tagged cache has no Config.Remove.
-func (t *typedTagged) Invalidate(ctx context.Context, keys []string) error {
+func (t *Tagged) Invalidate(ctx context.Context, keys []string) error {
 	return t.deleteAs(ctx, "invalidate", keys)
 }
 
 // deleteAs deletes items. operation is "delete" or "invalidate", for the text of the error.
-func (t *typedTagged) deleteAs(ctx context.Context, operation string, keys []string) error {
+func (t *Tagged) deleteAs(ctx context.Context, operation string, keys []string) error {
 	t.items.noteWrite(keys...)
 	t.items.checkScope(ctx)
 	if t.deferItems(ctx, keys) {
@@ -133,7 +133,7 @@ func (t *typedTagged) deleteAs(ctx context.Context, operation string, keys []str
 }
 
 // delete deletes items at their locations, at once.
-func (t *typedTagged) delete(ctx context.Context, keys []string) write.Result {
+func (t *Tagged) delete(ctx context.Context, keys []string) write.Result {
 	if len(keys) == 0 {
 		return write.Result{}
 	}
@@ -150,7 +150,7 @@ func (t *typedTagged) delete(ctx context.Context, keys []string) write.Result {
 
 // renewOwnTags invalidates items on a client without Redis, where each item also has a tag of its own. The error of
 // renew is complete, so the Result passes it on unchanged, as a Rejection.
-func (t *typedTagged) renewOwnTags(ctx context.Context, keys []string) write.Result {
+func (t *Tagged) renewOwnTags(ctx context.Context, keys []string) write.Result {
 	if err := t.index.CheckItems(keys); err != nil {
 		return write.Rejected(err)
 	}

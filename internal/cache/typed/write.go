@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -11,12 +11,12 @@ import (
 )
 
 // Set is write.Writer.Set, whose file has a write in call order.
-func (c *typedCache) Set(ctx context.Context, key string, value erased.Value, o write.Options) error {
+func (c *Cache) Set(ctx context.Context, key string, value erased.Value, o write.Options) error {
 	return c.writes.Set(ctx, key, value, o)
 }
 
 // SetMany is write.Writer.SetMany.
-func (c *typedCache) SetMany(ctx context.Context, items map[string]erased.Value, o write.Options) error {
+func (c *Cache) SetMany(ctx context.Context, items map[string]erased.Value, o write.Options) error {
 	keys, values := split(items)
 	return c.writes.SetMany(ctx, keys, values, o)
 }
@@ -27,17 +27,17 @@ func split(items map[string]erased.Value) (keys []string, values []erased.Value)
 }
 
 // Update is write.Writer.Update.
-func (c *typedCache) Update(ctx context.Context, key string, change write.Change, o write.Options) (erased.Value, error) {
+func (c *Cache) Update(ctx context.Context, key string, change write.Change, o write.Options) (erased.Value, error) {
 	return c.writes.Update(ctx, key, change, o)
 }
 
 // Touch is write.Writer.Touch.
-func (c *typedCache) Touch(ctx context.Context, key string, o write.Options) error {
+func (c *Cache) Touch(ctx context.Context, key string, o write.Options) error {
 	return c.writes.Touch(ctx, key, o)
 }
 
 // DeleteMany is write.Writer.Delete.
-func (c *typedCache) DeleteMany(ctx context.Context, keys []string) error {
+func (c *Cache) DeleteMany(ctx context.Context, keys []string) error {
 	if c.writes.Remove == nil { // Remove may commit by itself, and has its own warning
 		c.checkScope(ctx)
 	}
@@ -45,7 +45,7 @@ func (c *typedCache) DeleteMany(ctx context.Context, keys []string) error {
 }
 
 // Invalidate is write.Writer.Invalidate.
-func (c *typedCache) Invalidate(ctx context.Context, keys []string) error {
+func (c *Cache) Invalidate(ctx context.Context, keys []string) error {
 	c.checkScope(ctx)
 	return c.writes.Invalidate(ctx, keys)
 }

@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -11,11 +11,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
-// A typedConfig is a nearcache.Config without its value type. That type documents the fields, and the root package sets
+// A Config is a nearcache.Config without its value type. That type documents the fields, and the root package sets
 // their defaults and validates them.
-type typedConfig struct {
+type Config struct {
 	Name, Prefix string
-	Values       typedValues // the value type, with Config.Codec and Config.Clone
+	Values       Values // the value type, with Config.Codec and Config.Clone
 	Version      string
 
 	Load     readthrough.KeyLoader
@@ -25,7 +25,7 @@ type typedConfig struct {
 	Remove   func(ctx context.Context, key string) error
 
 	NotFound error
-	Errors   typedErrors // for NotFound; the root package sets it once that field is validated
+	Errors   Errors // for NotFound; the root package sets it once that field is validated
 
 	TTL, LocalTTL, NegativeTTL, StaleWhileRevalidate time.Duration
 	LoadTimeout, SourceLag                           time.Duration
@@ -35,22 +35,22 @@ type typedConfig struct {
 	LoadPerCall, RequestScoped, DetachedRefresh, NoMarkers                  bool
 
 	Shadow   audit.Options
-	FailSafe typedFailSafe
+	FailSafe FailSafe
 
 	hiddenKeyBytes int // see keycodec.Space.Hidden
 }
 
-// typedFailSafe is nearcache.FailSafe.
-type typedFailSafe struct{ MaxAge, SoftTimeout, RetryAfter time.Duration }
+// FailSafe is nearcache.FailSafe.
+type FailSafe struct{ MaxAge, SoftTimeout, RetryAfter time.Duration }
 
 // HasLoader reports whether the config has Load or LoadMany.
-func (c typedConfig) HasLoader() bool { return c.Load != nil || c.LoadMany != nil }
+func (c Config) HasLoader() bool { return c.Load != nil || c.LoadMany != nil }
 
 // Reloads reports whether every item can be loaded again.
-func (c typedConfig) Reloads() bool { return c.HasLoader() || c.LoadPerCall }
+func (c Config) Reloads() bool { return c.HasLoader() || c.LoadPerCall }
 
-// typedErrors makes the errors of one cache. The root package implements it, because it declares their types.
-type typedErrors interface {
+// Errors makes the errors of one cache. The root package implements it, because it declares their types.
+type Errors interface {
 	readthrough.Errors
 	write.Errors
 

@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"github.com/go-nearcache/nearcache/internal/cache/audit"
@@ -7,11 +7,11 @@ import (
 	"github.com/go-nearcache/nearcache/internal/ratelimit"
 )
 
-// A typedClient is what the typed caches of a node share. Its methods are the calls that take Redis keys, and so can
+// A Client is what the typed caches of a node share. Its methods are the calls that take Redis keys, and so can
 // concern any cache. Set the exported fields before use.
-type typedClient struct {
+type Client struct {
 	Node     *node.Node
-	Errors   typedErrors     // those of a cache without Config.NotFound
+	Errors   Errors          // those of a cache without Config.NotFound
 	Verifier *audit.Verifier // nil without Options.Verify
 	HotKeys  *refresh.HotKeys
 

@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"cmp"
@@ -15,14 +15,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// typedBulkOptions are nearcache.BulkOptions.
-type typedBulkOptions struct {
+// BulkOptions are nearcache.BulkOptions.
+type BulkOptions struct {
 	KeysPerSecond int
 	Progress      func(done int)
 }
 
 // Warm reads items into L1, in paced batches.
-func (c *typedCache) Warm(ctx context.Context, keys iter.Seq[string], options typedBulkOptions) error {
+func (c *Cache) Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
 	pause, err := options.pacer(c.Name())
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func (c *typedCache) Warm(ctx context.Context, keys iter.Seq[string], options ty
 }
 
 // Clear deletes every Redis key under the prefix, in paced batches.
-func (c *typedCache) Clear(ctx context.Context, options typedBulkOptions) (removed int64, err error) {
+func (c *Cache) Clear(ctx context.Context, options BulkOptions) (removed int64, err error) {
 	p := c.Reads
 	pause, err := options.pacer(c.Name())
 	if err = cmp.Or(err, p.Lifetime.Err(), refuseScan(ctx, "Clear")); err != nil {
@@ -69,7 +69,7 @@ func (c *typedCache) Clear(ctx context.Context, options typedBulkOptions) (remov
 }
 
 // pacer returns a function that reports a batch and, if more follow, waits until the next one is due.
-func (o typedBulkOptions) pacer(cache string) (func(ctx context.Context, keys int, more bool) error, error) {
+func (o BulkOptions) pacer(cache string) (func(ctx context.Context, keys int, more bool) error, error) {
 	const defaultRate, maxRate = 10_000, 10_000_000
 	rate := cmp.Or(o.KeysPerSecond, defaultRate)
 	if rate < 0 || rate > maxRate {

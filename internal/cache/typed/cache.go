@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -19,33 +19,33 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A typedCache is a nearcache.Cache without its value type. It joins the read path, the write path and the optional
+// A Cache is a nearcache.Cache without its value type. It joins the read path, the write path and the optional
 // features of one prefix.
-type typedCache struct {
+type Cache struct {
 	Reads  *readthrough.Pipeline
 	writes *write.Writer
-	client *typedClient
+	client *Client
 
 	entry  node.Cache // what the node knows of the cache
 	member member     // what the node calls
 	feed   feed
 
-	Counts   typedCounts
+	Counts   Counts
 	Shadows  bool            // Config.Shadow is on
 	lastGood *failsafe.Store // nil without Config.FailSafe
 	hot      *refresh.Hot    // nil without Config.RefreshInvalidated
 
-	userPrefix  string      // Config.Prefix as the user has set it; the inner caches of a typedTagged have longer ones
+	userPrefix  string      // Config.Prefix as the user has set it; the inner caches of a Tagged have longer ones
 	loaderNoted atomic.Bool // noteMiss has advised to set Config.Load, or a write has made that advice needless
 
-	// Only the inner caches of a typedTagged have these fields: see tagged.go.
-	itemsOf        *typedTagged                                      // nil for the cache of the generations
+	// Only the inner caches of a Tagged have these fields: see tagged.go.
+	itemsOf        *Tagged                                           // nil for the cache of the generations
 	beforeEviction func(key string, cause localcache.Cause)          // gets each invalidation
 	worthRereading func(ctx context.Context, keys []string) []string // filters the keys of RefreshInvalidated
 }
 
-// typedCounts are the counters of the features. Those of reads are in the readthrough.Pipeline.
-type typedCounts struct {
+// Counts are the counters of the features. Those of reads are in the readthrough.Pipeline.
+type Counts struct {
 	Rereads    atomic.Uint64 // keys that RefreshInvalidated has reread
 	Refused    atomic.Uint64 // refreshes and rereads that a limit has prevented
 	EventsLost atomic.Uint64
@@ -56,11 +56,11 @@ type typedCounts struct {
 // emptyCacheBytes is the memory of a cache's own structs, which counts towards Options.MaxBytes. The cache's handles on
 // the shared L1 (localcache.View) are counted separately. TestManyCachesAreSmall measures it.
 const emptyCacheBytes = 1500 +
-	int64(unsafe.Sizeof(typedCache{})+unsafe.Sizeof(readthrough.Pipeline{})+unsafe.Sizeof(write.Writer{}))
+	int64(unsafe.Sizeof(Cache{})+unsafe.Sizeof(readthrough.Pipeline{})+unsafe.Sizeof(write.Writer{}))
 
-// typedOpen makes a cache from a valid config, and registers it with the node.
-func typedOpen(client *typedClient, config typedConfig) (typedCore, error) {
-	c := &typedCache{userPrefix: config.Prefix}
+// Open makes a cache from a valid config, and registers it with the node.
+func Open(client *Client, config Config) (Core, error) {
+	c := &Cache{userPrefix: config.Prefix}
 	err := c.open(client, config, func() {
 		c.Reads.Missed = c.noteMiss
 		c.writes.Check = c.checkWrite
@@ -75,8 +75,8 @@ func typedOpen(client *typedClient, config typedConfig) (typedCore, error) {
 }
 
 // open assembles the cache and registers it. It calls adapt last, before the node can reach the cache. adapt sets what
-// differs between a plain cache and the inner caches of a typedTagged.
-func (c *typedCache) open(client *typedClient, config typedConfig, adapt func()) error {
+// differs between a plain cache and the inner caches of a Tagged.
+func (c *Cache) open(client *Client, config Config, adapt func()) error {
 	n := client.Node
 	if n.Closed() {
 		return errs.ErrClosed
@@ -109,7 +109,7 @@ func (c *typedCache) open(client *typedClient, config typedConfig, adapt func())
 }
 
 // newPipeline makes the read path.
-func (c *typedCache) newPipeline(config typedConfig) *readthrough.Pipeline {
+func (c *Cache) newPipeline(config Config) *readthrough.Pipeline {
 	n := c.client.Node
 	keys := keycodec.Space{Cache: config.Name, Prefix: config.Prefix, Hidden: config.hiddenKeyBytes}
 	return readthrough.New(readthrough.Config{
@@ -134,7 +134,7 @@ func (c *typedCache) newPipeline(config typedConfig) *readthrough.Pipeline {
 }
 
 // newWriter makes the write path, which shares the codec and the TTLs of the read path.
-func (c *typedCache) newWriter(config typedConfig) *write.Writer {
+func (c *Cache) newWriter(config Config) *write.Writer {
 	n, p := c.client.Node, c.Reads
 	w := &write.Writer{
 		Node:          n,
@@ -175,8 +175,8 @@ func (c *typedCache) newWriter(config typedConfig) *write.Writer {
 	return w
 }
 
-// typedOf returns the typedCache behind an entry of the node, or nil for the drop-in client.
-func typedOf(entry *node.Cache) *typedCache {
+// Of returns the Cache behind an entry of the node, or nil for the drop-in client.
+func Of(entry *node.Cache) *Cache {
 	if m, ok := entry.Member.(*member); ok {
 		return m.cache
 	}
@@ -184,13 +184,13 @@ func typedOf(entry *node.Cache) *typedCache {
 }
 
 // Name returns Config.Name.
-func (c *typedCache) Name() string { return c.Reads.Keys.Cache }
+func (c *Cache) Name() string { return c.Reads.Keys.Cache }
 
 // Close ends the cache, and frees its name and prefix.
-func (c *typedCache) Close(ctx context.Context) error { return c.shutDown(ctx, c.Reads.Keys.Prefix) }
+func (c *Cache) Close(ctx context.Context) error { return c.shutDown(ctx, c.Reads.Keys.Prefix) }
 
 // shutDown is Close with one attempt to deliver the pending invalidations under each of the prefixes.
-func (c *typedCache) shutDown(ctx context.Context, prefixes ...string) error {
+func (c *Cache) shutDown(ctx context.Context, prefixes ...string) error {
 	n := c.client.Node
 	c.Reads.Set(readthrough.Closed, true)
 	n.Inputs.Bypass(c.Reads.Keys.Prefix)

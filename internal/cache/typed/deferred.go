@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -19,11 +19,11 @@ import (
 
 // deferredKeys is the deferral.Target for Redis keys. All of a client's caches without tags share it, and so share
 // their round trips.
-type deferredKeys struct{ client *typedClient }
+type deferredKeys struct{ client *Client }
 
 func (d deferredKeys) AppendSlots(slots []deferral.Slot, full string) []deferral.Slot {
 	for entry := range d.client.Node.Caches.Holders(full) {
-		if cache := typedOf(entry); cache != nil {
+		if cache := Of(entry); cache != nil {
 			slots = append(slots, deferral.SlotOfKey(cache.Reads.View.Key(full[len(entry.Prefix):])))
 		}
 	}
@@ -47,7 +47,7 @@ func (d deferredKeys) Deliver(ctx context.Context, keys []string, repeat bool) e
 
 // deliverDeferred calls send unless the client is closed. It logs a failure that the node does not make up for, because
 // no caller gets the error.
-func (c *typedClient) deliverDeferred(send func() error) error {
+func (c *Client) deliverDeferred(send func() error) error {
 	err := errs.ErrClosed
 	if c.Node.Begin() {
 		defer c.Node.End()
@@ -75,7 +75,7 @@ func reasonOfLoss(err error) string {
 }
 
 // deferKeys records valid keys of a cache without tags, and reports whether ctx has an open scope.
-func (c *typedCache) deferKeys(ctx context.Context, keys ...string) bool {
+func (c *Cache) deferKeys(ctx context.Context, keys ...string) bool {
 	if deferral.Of(ctx) == nil {
 		return false
 	}
@@ -84,7 +84,7 @@ func (c *typedCache) deferKeys(ctx context.Context, keys ...string) bool {
 
 // deferKeys records Redis keys, which may also name items of tagged caches, and reports whether ctx has an open scope.
 // It records nothing if the call must fail.
-func (c *typedClient) deferKeys(ctx context.Context, keys []string) bool {
+func (c *Client) deferKeys(ctx context.Context, keys []string) bool {
 	if deferral.Of(ctx) == nil || checkRedisKeys(keys) != nil || c.Node.Closed() {
 		return false
 	}
@@ -96,7 +96,7 @@ func (c *typedClient) deferKeys(ctx context.Context, keys []string) bool {
 type changeCheck func(scope *deferral.Scope, key string) bool
 
 // isChanged is the changeCheck of a cache without tags.
-func (c *typedCache) isChanged(scope *deferral.Scope, key string) bool {
+func (c *Cache) isChanged(scope *deferral.Scope, key string) bool {
 	if scope == nil || !deferral.SlotOfKey(c.Reads.View.Key(key)).Marked() {
 		return false
 	}

@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"cmp"
@@ -17,12 +17,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/relay"
 )
 
-// A relayClient is the view of a typedClient for the relays of package source, which turn a database's changes into
+// A relayClient is the view of a Client for the relays of package source, which turn a database's changes into
 // invalidations. It implements relay.Client and relay.CacheLister.
-type relayClient typedClient
+type relayClient Client
 
 // ForRelays returns what the relays of package source need from the client.
-func (c *typedClient) ForRelays() relay.Client { return (*relayClient)(c) }
+func (c *Client) ForRelays() relay.Client { return (*relayClient)(c) }
 
 func (c *relayClient) Join() *relay.Member { return c.Node.Relays.Join() }
 
@@ -41,7 +41,7 @@ func (c *relayClient) Claims() (claims []relay.Claim) {
 	}
 	for _, entry := range c.Node.Caches.All() {
 		prefix, kind := entry.Prefix, slices.Clone(common)
-		if t := typedTaggedOf(entry); t != nil {
+		if t := TaggedOf(entry); t != nil {
 			prefix, kind = t.prefix, append(kind, relay.Tagged)
 		}
 		if entry.LagTTL > 0 {
@@ -64,9 +64,9 @@ func (c *relayClient) Caches() (caches []relay.Cache) {
 	omitted := map[string]bool{"": true} // AllKeys does not say which keys are cached
 	for _, entry := range c.Node.Caches.All() {
 		prefixes := []string{entry.Prefix}
-		if typedOf(entry) == nil {
+		if Of(entry) == nil {
 			prefixes = c.Node.Prefixes // a drop-in client
-		} else if t := typedTaggedOf(entry); t != nil {
+		} else if t := TaggedOf(entry); t != nil {
 			prefixes = []string{t.prefix}
 			omitted[t.generations.entry.Prefix] = true
 		}
@@ -78,7 +78,7 @@ func (c *relayClient) Caches() (caches []relay.Cache) {
 }
 
 func (c *relayClient) Step(ctx context.Context, sweep *relay.Sweep, deadline time.Time) (err error) {
-	client := (*typedClient)(c)
+	client := (*Client)(c)
 	if c.Node.NoRedis {
 		err = client.InvalidatePrefix(ctx, sweep.Prefix)
 		sweep.Done = err == nil

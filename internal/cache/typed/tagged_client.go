@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -14,23 +14,23 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// The calls of a typedClient take Redis keys, but only this library can compute that of a tagged item. So they name
+// The calls of a Client take Redis keys, but only this library can compute that of a tagged item. So they name
 // such an item by Config.Prefix, followed by its key. This file applies those calls to the tagged caches.
 
 // TaggedCaches returns the client's open tagged caches.
-func (c *typedClient) TaggedCaches() (all []*typedTagged) {
+func (c *Client) TaggedCaches() (all []*Tagged) {
 	for _, entry := range c.Node.Caches.All() {
-		if t := typedTaggedOf(entry); t != nil {
+		if t := TaggedOf(entry); t != nil {
 			all = append(all, t)
 		}
 	}
 	return all
 }
 
-// typedTaggedOf returns the typedTagged whose items an entry of the node holds. It returns nil for any other entry, and
+// TaggedOf returns the Tagged whose items an entry of the node holds. It returns nil for any other entry, and
 // after Close.
-func typedTaggedOf(entry *node.Cache) *typedTagged {
-	c := typedOf(entry)
+func TaggedOf(entry *node.Cache) *Tagged {
+	c := Of(entry)
 	if c == nil || c.Reads.Flags()&readthrough.Closed != 0 {
 		return nil
 	}
@@ -38,13 +38,13 @@ func typedTaggedOf(entry *node.Cache) *typedTagged {
 }
 
 // ItemOf returns the key of the item that a Redis key names.
-func (t *typedTagged) ItemOf(full string) (key string, ok bool) {
+func (t *Tagged) ItemOf(full string) (key string, ok bool) {
 	return strings.CutPrefix(full, t.prefix)
 }
 
 // Lookalike returns the item that a key of an inner cache also names, which happens if the item's key begins with
 // "item:" or "tag:". prefix is that of the inner cache. onlyItem means that the key is too short for a location.
-func (t *typedTagged) Lookalike(prefix, full string) (key string, onlyItem, ok bool) {
+func (t *Tagged) Lookalike(prefix, full string) (key string, onlyItem, ok bool) {
 	if prefix != t.index.Items.Prefix && prefix != t.index.TagKeys.Prefix {
 		return "", false, false
 	}
@@ -53,7 +53,7 @@ func (t *typedTagged) Lookalike(prefix, full string) (key string, onlyItem, ok b
 }
 
 // itemsAmong returns the items that Redis keys name, and their indexes in keys.
-func (t *typedTagged) itemsAmong(keys []string) (items []string, indexes []int) {
+func (t *Tagged) itemsAmong(keys []string) (items []string, indexes []int) {
 	for i, key := range keys {
 		if item, ok := t.ItemOf(key); ok {
 			items = append(items, item)
@@ -64,7 +64,7 @@ func (t *typedTagged) itemsAmong(keys []string) (items []string, indexes []int) 
 }
 
 // deferTaggedItems records the items that Redis keys name. It reports false if the scope of ctx has ended meanwhile.
-func (c *typedClient) deferTaggedItems(ctx context.Context, keys []string) bool {
+func (c *Client) deferTaggedItems(ctx context.Context, keys []string) bool {
 	for _, t := range c.TaggedCaches() {
 		items, _ := t.itemsAmong(keys)
 		if len(items) > 0 && !deferral.Record(ctx, deferredItems{t}, items...) {
@@ -75,7 +75,7 @@ func (c *typedClient) deferTaggedItems(ctx context.Context, keys []string) bool 
 }
 
 // deleteTaggedItems deletes the items that Redis keys name, and adds each error to that key's in failures.
-func (c *typedClient) deleteTaggedItems(ctx context.Context, keys []string, failures []error) {
+func (c *Client) deleteTaggedItems(ctx context.Context, keys []string, failures []error) {
 	for _, t := range c.TaggedCaches() {
 		items, indexes := t.itemsAmong(keys)
 		for n, err := range t.deleteEach(ctx, items) {
@@ -85,7 +85,7 @@ func (c *typedClient) deleteTaggedItems(ctx context.Context, keys []string, fail
 }
 
 // deleteEach returns one result per key. An invalid key does not hold up the others.
-func (t *typedTagged) deleteEach(ctx context.Context, keys []string) []error {
+func (t *Tagged) deleteEach(ctx context.Context, keys []string) []error {
 	failures := t.index.DeleteInvalid(ctx, keys)
 	var valid []int
 	for i, err := range failures {
@@ -105,7 +105,7 @@ func (t *typedTagged) deleteEach(ctx context.Context, keys []string) []error {
 
 // invalidateTaggedWithin invalidates all items of each cache of which prefix names only some. A scan cannot find those,
 // because their Redis keys do not begin with the user's key. It returns earlier, joined with its own errors.
-func (c *typedClient) invalidateTaggedWithin(ctx context.Context, prefix string, earlier error) error {
+func (c *Client) invalidateTaggedWithin(ctx context.Context, prefix string, earlier error) error {
 	err := earlier
 	for _, t := range c.TaggedCaches() {
 		if item, ok := t.ItemOf(prefix); ok && item != "" {
@@ -116,7 +116,7 @@ func (c *typedClient) invalidateTaggedWithin(ctx context.Context, prefix string,
 }
 
 // invalidateTaggedOverlapping invalidates all items of each cache that has any under prefix. It stops at an error.
-func (c *typedClient) invalidateTaggedOverlapping(ctx context.Context, prefix string) error {
+func (c *Client) invalidateTaggedOverlapping(ctx context.Context, prefix string) error {
 	for _, t := range c.TaggedCaches() {
 		if !overlap(t.prefix, prefix) {
 			continue
@@ -129,7 +129,7 @@ func (c *typedClient) invalidateTaggedOverlapping(ctx context.Context, prefix st
 }
 
 // eraseTaggedItems erases the items that Redis keys name, for Forget. It returns earlier, joined with its own errors.
-func (c *typedClient) eraseTaggedItems(ctx context.Context, keys []string, earlier error) error {
+func (c *Client) eraseTaggedItems(ctx context.Context, keys []string, earlier error) error {
 	err := earlier
 	for _, t := range c.TaggedCaches() {
 		items, _ := t.itemsAmong(keys)
@@ -144,7 +144,7 @@ func (c *typedClient) eraseTaggedItems(ctx context.Context, keys []string, earli
 }
 
 // erase scans Redis, and deletes the items under every past and present generation of their tags.
-func (t *typedTagged) erase(ctx context.Context, keys []string) error {
+func (t *Tagged) erase(ctx context.Context, keys []string) error {
 	prefix, erased := t.index.Items.Prefix, lists.Set(keys)
 	err := t.items.Reads.Node.Remote.Scanner.UnlinkUnder(ctx, prefix, func(full string) bool {
 		location := strings.TrimPrefix(full, prefix)
@@ -159,8 +159,8 @@ func (t *typedTagged) erase(ctx context.Context, keys []string) error {
 
 // warnOfUnopenedTagged warns if Redis lists the tags of an item that Forget could not erase, because this client has
 // not opened its Tagged cache. That cache's prefix is unknown, so the check tries the likely ones.
-func (c *typedClient) warnOfUnopenedTagged(ctx context.Context, keys []string) {
-	open := lists.Set(lists.Map(c.TaggedCaches(), func(t *typedTagged) string { return t.prefix }))
+func (c *Client) warnOfUnopenedTagged(ctx context.Context, keys []string) {
+	open := lists.Set(lists.Map(c.TaggedCaches(), func(t *Tagged) string { return t.prefix }))
 	var registries []string
 	for _, key := range keys {
 		for _, prefix := range c.likelyPrefixes(key) {
@@ -177,7 +177,7 @@ func (c *typedClient) warnOfUnopenedTagged(ctx context.Context, keys []string) {
 
 // likelyPrefixes returns the beginnings of a Redis key that may be a cache's prefix: those in Options.Prefixes, and the
 // first few that end with a colon. It leaves out those outside Options.Prefixes, which the ACL may deny.
-func (c *typedClient) likelyPrefixes(key string) []string {
+func (c *Client) likelyPrefixes(key string) []string {
 	const mostColons = 4
 	prefixes := lists.Filter(c.Node.Prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 	parts := strings.SplitAfterN(key, ":", mostColons+1)

@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"cmp"
@@ -13,7 +13,7 @@ import (
 )
 
 // Set writes an item at its current location.
-func (t *typedTagged) Set(ctx context.Context, key string, value erased.Value, o write.Options) error {
+func (t *Tagged) Set(ctx context.Context, key string, value erased.Value, o write.Options) error {
 	setOne := func(ctx context.Context, locations []string, values []erased.Value, ttl time.Duration) write.Result {
 		return t.items.writes.ApplySet(ctx, locations[0], values[0], ttl)
 	}
@@ -22,7 +22,7 @@ func (t *typedTagged) Set(ctx context.Context, key string, value erased.Value, o
 }
 
 // SetMany is Set for several items.
-func (t *typedTagged) SetMany(ctx context.Context, items map[string]erased.Value, o write.Options) error {
+func (t *Tagged) SetMany(ctx context.Context, items map[string]erased.Value, o write.Options) error {
 	keys, values := split(items)
 	result := t.locateAndSet(ctx, keys, values, o, t.items.writes.ApplySetMany)
 	return t.items.writes.BatchError("set", keys, result)
@@ -33,7 +33,7 @@ type setFunc func(ctx context.Context, locations []string, values []erased.Value
 
 // locateAndSet finds the current locations of items, and passes them to set. Without Redis, a write caches nothing, so
 // it only checks the values and invalidates the items.
-func (t *typedTagged) locateAndSet(
+func (t *Tagged) locateAndSet(
 	ctx context.Context, keys []string, values []erased.Value, o write.Options, set setFunc,
 ) write.Result {
 	ttl, err := t.beforeWrite(o, keys...)
@@ -58,20 +58,20 @@ func (t *typedTagged) locateAndSet(
 }
 
 // beforeWrite returns the TTL override of the options, or why nothing can be written.
-func (t *typedTagged) beforeWrite(o write.Options, keys ...string) (time.Duration, error) {
+func (t *Tagged) beforeWrite(o write.Options, keys ...string) (time.Duration, error) {
 	t.items.noteWrite(keys...)
 	ttl, err := t.items.writes.TTLOverride(o)
 	return ttl, cmp.Or(err, t.items.Reads.Lifetime.Err())
 }
 
 // maxTTL returns the longest TTL that a value can get. Its registration must last as long: see tags.Index.Register.
-func (t *typedTagged) maxTTL(location string, value erased.Value, override time.Duration) time.Duration {
+func (t *Tagged) maxTTL(location string, value erased.Value, override time.Duration) time.Duration {
 	entry, _ := t.items.Reads.Expiry.Of(location, value) // the write that follows reports the same error
 	return t.items.Reads.Expiry.MaxRemote(entry, override)
 }
 
 // Update changes an item at its current location.
-func (t *typedTagged) Update(
+func (t *Tagged) Update(
 	ctx context.Context, key string, change write.Change, o write.Options,
 ) (value erased.Value, err error) {
 	ttl, err := t.beforeWrite(o, key)
@@ -101,7 +101,7 @@ func (t *typedTagged) Update(
 }
 
 // Touch restarts the TTL of an item at its current location.
-func (t *typedTagged) Touch(ctx context.Context, key string, o write.Options) error {
+func (t *Tagged) Touch(ctx context.Context, key string, o write.Options) error {
 	ttl, err := t.beforeWrite(o, key)
 	if err != nil {
 		return err

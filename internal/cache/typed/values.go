@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -11,10 +11,10 @@ import (
 )
 
 // This file converts between the user's value type and erased.Value, in both directions. Go compiles its generic
-// functions in the user's package, once for each value type: see typedCore.
+// functions in the user's package, once for each value type: see Core.
 
-// typedValues describes a cache's value type.
-type typedValues struct {
+// Values describes a cache's value type.
+type Values struct {
 	Type   reflect.Type
 	Encode func(erased.Value) ([]byte, error) // nil if the user's codec has none
 	Decode func([]byte) (erased.Value, error) // likewise
@@ -25,9 +25,9 @@ type typedValues struct {
 	unwrapJSON valuecodec.Unwrap // nil unless the codec is JSON: by default, explicit or compressed
 }
 
-// typedValuesOf describes V. The arguments are Config.Codec and Config.Clone, and each may be nil.
-func typedValuesOf[V any](encode func(V) ([]byte, error), decode func([]byte) (V, error), clone func(V) V) typedValues {
-	values := typedValues{
+// ValuesOf describes V. The arguments are Config.Codec and Config.Clone, and each may be nil.
+func ValuesOf[V any](encode func(V) ([]byte, error), decode func([]byte) (V, error), clone func(V) V) Values {
+	values := Values{
 		Type:       reflect.TypeFor[V](),
 		Decode:     erased.Decoder(decode),
 		records:    readthrough.ValueTypeOf(clone),
@@ -40,23 +40,23 @@ func typedValuesOf[V any](encode func(V) ([]byte, error), decode func([]byte) (V
 }
 
 // UseJSON sets the default codec.
-func (v *typedValues) UseJSON() {
+func (v *Values) UseJSON() {
 	v.Encode, v.Decode = valuecodec.JSON(v.Type)
 	v.IsDefaultCodec = true
 	v.unwrapJSON = valuecodec.PlainJSON
 }
 
-// typedForReader converts the result of a read to V, and applies Config.Clone if it is set.
-func typedForReader[V any](value erased.Value, err error, clone *func(V) V) (none V, _ error) {
+// ForReader converts the result of a read to V, and applies Config.Clone if it is set.
+func ForReader[V any](value erased.Value, err error, clone *func(V) V) (none V, _ error) {
 	if err != nil {
 		return none, err
 	}
 	return readthrough.CopyForReader(erased.As[V](value), clone), nil
 }
 
-// typedManyForReader reads a batch, and returns the reader's copies of the values.
-func typedManyForReader[V any](
-	ctx context.Context, core typedCore, keys []string, load readthrough.BatchLoader, o readthrough.Options,
+// ManyForReader reads a batch, and returns the reader's copies of the values.
+func ManyForReader[V any](
+	ctx context.Context, core Core, keys []string, load readthrough.BatchLoader, o readthrough.Options,
 	clone *func(V) V,
 ) (map[string]V, error) {
 	items := make(readthrough.Items[V], len(keys))
@@ -69,8 +69,8 @@ func typedManyForReader[V any](
 	return items, err
 }
 
-// typedCloneOf returns Config.Clone or nil. The result is a pointer, because the public caches must stay comparable.
-func typedCloneOf[V any](clone func(V) V) *func(V) V {
+// CloneOf returns Config.Clone or nil. The result is a pointer, because the public caches must stay comparable.
+func CloneOf[V any](clone func(V) V) *func(V) V {
 	if clone == nil {
 		return nil
 	}
@@ -80,8 +80,8 @@ func typedCloneOf[V any](clone func(V) V) *func(V) V {
 // A loadFunc is Config.Load, or the loader of GetFunc.
 type loadFunc[V any] func(ctx context.Context, key string) (V, error)
 
-// typedLoaderOf converts a loader to an interface without allocating. A nil function gives a nil interface.
-func typedLoaderOf[V any](load loadFunc[V]) readthrough.KeyLoader {
+// LoaderOf converts a loader to an interface without allocating. A nil function gives a nil interface.
+func LoaderOf[V any](load loadFunc[V]) readthrough.KeyLoader {
 	if load == nil {
 		return nil
 	}
@@ -96,8 +96,8 @@ func (load loadFunc[V]) Load(ctx context.Context, key string) (erased.Value, err
 // A loadManyFunc is Config.LoadMany, or the loader of GetManyFunc.
 type loadManyFunc[V any] func(ctx context.Context, keys []string) (map[string]V, error)
 
-// typedBatchLoaderOf is typedLoaderOf for batches.
-func typedBatchLoaderOf[V any](load loadManyFunc[V]) readthrough.BatchLoader {
+// BatchLoaderOf is LoaderOf for batches.
+func BatchLoaderOf[V any](load loadManyFunc[V]) readthrough.BatchLoader {
 	if load == nil {
 		return nil
 	}
@@ -109,8 +109,8 @@ func (load loadManyFunc[V]) LoadMany(ctx context.Context, keys []string) (map[st
 	return erased.OfMap(items), err
 }
 
-// typedChangeOf adapts the function that the user passes to Update.
-func typedChangeOf[V any](change func(V, bool) (V, error)) write.Change {
+// ChangeOf adapts the function that the user passes to Update.
+func ChangeOf[V any](change func(V, bool) (V, error)) write.Change {
 	return func(current erased.Value, exists bool) (erased.Value, error) {
 		next, err := change(erased.As[V](current), exists)
 		return erased.Of(&next), err

@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -13,13 +13,13 @@ import (
 )
 
 // deferTags records valid tags or tags.Everything, and reports whether ctx has an open scope.
-func (t *typedTagged) deferTags(ctx context.Context, names ...string) bool {
+func (t *Tagged) deferTags(ctx context.Context, names ...string) bool {
 	return t.items.Reads.Lifetime.Err() == nil && deferral.Record(ctx, deferredTags{t}, names...)
 }
 
 // deferItems records the deletion of items, and reports whether ctx has an open scope. It records nothing if the call
 // must fail.
-func (t *typedTagged) deferItems(ctx context.Context, keys []string) bool {
+func (t *Tagged) deferItems(ctx context.Context, keys []string) bool {
 	if deferral.Of(ctx) == nil || t.items.Reads.Lifetime.Err() != nil || t.index.CheckItems(keys) != nil {
 		return false
 	}
@@ -27,7 +27,7 @@ func (t *typedTagged) deferItems(ctx context.Context, keys []string) bool {
 }
 
 // isChanged is the changeCheck of a Tagged.
-func (t *typedTagged) isChanged(scope *deferral.Scope, key string) bool {
+func (t *Tagged) isChanged(scope *deferral.Scope, key string) bool {
 	if scope == nil || t.index.Items.Check(key) != nil {
 		return false
 	}
@@ -36,7 +36,7 @@ func (t *typedTagged) isChanged(scope *deferral.Scope, key string) bool {
 }
 
 // deferredTags is the deferral.Target for the tags of a Tagged, including tags.Everything.
-type deferredTags struct{ cache *typedTagged }
+type deferredTags struct{ cache *Tagged }
 
 func (d deferredTags) AppendSlots(slots []deferral.Slot, tag string) []deferral.Slot {
 	hash := d.cache.generations.Reads.View.Key(tags.Name(tag))
@@ -60,7 +60,7 @@ func (d deferredTags) Deliver(ctx context.Context, names []string, repeat bool) 
 }
 
 // deferredItems is the deferral.Target for the items of a Tagged, under the keys that Get takes.
-type deferredItems struct{ cache *typedTagged }
+type deferredItems struct{ cache *Tagged }
 
 func (deferredItems) AppendSlots(slots []deferral.Slot, key string) []deferral.Slot {
 	return append(slots, deferral.SlotOfName(key))

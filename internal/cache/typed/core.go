@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -9,13 +9,13 @@ import (
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
 
-// A typedCore is a typedCache or a typedTagged, as the public types hold it.
+// A Core is a Cache or a Tagged, as the public types hold it.
 //
 // It keeps the builds of users short. Go compiles the methods of nearcache.Cache again for each value type, in each
 // package that uses it, so those methods only convert values. Go also compiles every generic type that it can reach
 // through fields and method signatures, even unexported ones: ristretto, sync.Map and so on. An interface ends that
 // search, as long as its methods name only plain types. Package test/codesize checks both.
-type typedCore interface {
+type Core interface {
 	Name() string
 	Close(ctx context.Context) error
 
@@ -27,7 +27,7 @@ type typedCore interface {
 		ctx context.Context, keys []string, load readthrough.BatchLoader, o readthrough.Options,
 		items readthrough.Collector,
 	) error
-	Warm(ctx context.Context, keys iter.Seq[string], options typedBulkOptions) error
+	Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error
 
 	Set(ctx context.Context, key string, value erased.Value, o write.Options) error
 	SetMany(ctx context.Context, items map[string]erased.Value, o write.Options) error
@@ -36,16 +36,16 @@ type typedCore interface {
 
 	DeleteMany(ctx context.Context, keys []string) error
 	Invalidate(ctx context.Context, keys []string) error
-	Clear(ctx context.Context, options typedBulkOptions) (removed int64, err error)
+	Clear(ctx context.Context, options BulkOptions) (removed int64, err error)
 
-	Subscribe(ctx context.Context, subscriber typedSubscriber)
+	Subscribe(ctx context.Context, subscriber Subscriber)
 	Bypass() (flags uint8)
 	SetBypass(flags uint8)
 }
 
-// A typedTaggedCore is the typedCore of a typedTagged.
-type typedTaggedCore interface {
-	typedCore
+// A TaggedCore is the Core of a Tagged.
+type TaggedCore interface {
+	Core
 	InvalidateTags(ctx context.Context, tags []string) error
 	InvalidateAll(ctx context.Context) error
 }

@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A typedTagged is a nearcache.Tagged without its value type. It consists of two plain caches. One holds each tag's
+// A Tagged is a nearcache.Tagged without its value type. It consists of two plain caches. One holds each tag's
 // generation, the random number that InvalidateTag replaces. The other holds each item at its location: the generations
 // of its tags, followed by its key. So every call first finds the location, and then calls the cache of the items.
 //
@@ -23,9 +23,9 @@ import (
 //   - tagged_client.go has what Client.Invalidate, Forget and relays do to tagged caches.
 //
 // Only these files use package tags, which computes locations and explains why they are coherent.
-type typedTagged struct {
-	items       typedCache
-	generations typedCache // by tag name
+type Tagged struct {
+	items       Cache
+	generations Cache // by tag name
 	index       *tags.Index
 	prefix      string // Config.Prefix
 }
@@ -36,15 +36,15 @@ const (
 	tagsPrefix  = "tag:"
 )
 
-// A typedCompleter sets the defaults of a config, and validates it.
-type typedCompleter func(typedConfig) (typedConfig, error)
+// A Completer sets the defaults of a config, and validates it.
+type Completer func(Config) (Config, error)
 
-// typedOpenTagged makes a tagged cache from a config that has its defaults. tagsOf returns the tags of a key. complete
+// OpenTagged makes a tagged cache from a config that has its defaults. tagsOf returns the tags of a key. complete
 // gets the config of each inner cache.
-func typedOpenTagged(
-	client *typedClient, config typedConfig, tagsOf func(key string) []string, complete typedCompleter,
-) (typedTaggedCore, error) {
-	t := &typedTagged{prefix: config.Prefix}
+func OpenTagged(
+	client *Client, config Config, tagsOf func(key string) []string, complete Completer,
+) (TaggedCore, error) {
+	t := &Tagged{prefix: config.Prefix}
 	t.index = t.newIndex(client.Node, config, tagsOf)
 	if err := t.openGenerations(client, config, complete); err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func typedOpenTagged(
 	return t, nil
 }
 
-func (t *typedTagged) newIndex(n *node.Node, config typedConfig, tagsOf func(key string) []string) *tags.Index {
+func (t *Tagged) newIndex(n *node.Node, config Config, tagsOf func(key string) []string) *tags.Index {
 	index := &tags.Index{
 		Tags:         tagsOf,
 		Node:         n,
@@ -80,18 +80,18 @@ func (t *typedTagged) newIndex(n *node.Node, config typedConfig, tagsOf func(key
 }
 
 // openGenerations opens the cache of the generations. Without Redis, each node loads its own generations.
-func (t *typedTagged) openGenerations(client *typedClient, items typedConfig, complete typedCompleter) error {
-	config := typedConfig{
+func (t *Tagged) openGenerations(client *Client, items Config, complete Completer) error {
+	config := Config{
 		Name:   t.index.TagKeys.Cache,
 		Prefix: t.index.TagKeys.Prefix,
-		Values: typedValuesOf(tags.Generation.Encode, tags.Decode, nil),
+		Values: ValuesOf(tags.Generation.Encode, tags.Decode, nil),
 		TTL:    tags.GenerationTTL,
 		// A failure to read a tag reaches the item's reader. Setting NotFound keeps that failure from matching the
 		// user's Config.NotFound, which would mean that the item does not exist.
 		NotFound: items.NotFound,
 	}
 	if client.Node.NoRedis {
-		config.Load = typedLoaderOf(t.index.LoadLocal)
+		config.Load = LoaderOf(t.index.LoadLocal)
 	}
 	config, err := complete(config)
 	if err != nil {
@@ -113,7 +113,7 @@ func (t *typedTagged) openGenerations(client *typedClient, items typedConfig, co
 }
 
 // extendGenerationsInUse lets a read restart the TTL of a generation, so that only an unused tag loses its items.
-func (t *typedTagged) extendGenerationsInUse() {
+func (t *Tagged) extendGenerationsInUse() {
 	p := t.generations.Reads
 	p.Extends = true
 	p.Expiry.RefreshAhead = tags.GenerationRenewal
@@ -130,7 +130,7 @@ func (t *typedTagged) extendGenerationsInUse() {
 }
 
 // openItems opens the cache of the items, with the user's config.
-func (t *typedTagged) openItems(client *typedClient, config typedConfig, complete typedCompleter) error {
+func (t *Tagged) openItems(client *Client, config Config, complete Completer) error {
 	config.Prefix = t.index.Items.Prefix
 	config.hiddenKeyBytes = tags.LocationBytes
 	config, err := complete(config)
@@ -161,34 +161,34 @@ func (t *typedTagged) openItems(client *typedClient, config typedConfig, complet
 
 // noteInvalidation passes the bus's invalidations to the index. One may name an item whose location its writer could
 // not read.
-func (t *typedTagged) noteInvalidation(location string, cause localcache.Cause) {
+func (t *Tagged) noteInvalidation(location string, cause localcache.Cause) {
 	if cause == localcache.Broadcast {
 		t.index.Announced(location)
 	}
 }
 
 // reportedKey converts the Redis key of an item to what operators know: Config.Prefix, followed by the user's key.
-func (t *typedTagged) reportedKey(full string) string {
+func (t *Tagged) reportedKey(full string) string {
 	keys := t.items.Reads.Keys
 	return t.prefix + keys.User(full[len(keys.Prefix):])
 }
 
 // Name returns Config.Name.
-func (t *typedTagged) Name() string { return t.items.Name() }
+func (t *Tagged) Name() string { return t.items.Name() }
 
 // Bypass returns the tiers that reads of the items skip.
-func (t *typedTagged) Bypass() (flags uint8) { return t.items.Bypass() }
+func (t *Tagged) Bypass() (flags uint8) { return t.items.Bypass() }
 
 // SetBypass sets the tiers that reads of the items skip.
-func (t *typedTagged) SetBypass(flags uint8) { t.items.SetBypass(flags) }
+func (t *Tagged) SetBypass(flags uint8) { t.items.SetBypass(flags) }
 
 // Subscribe passes the events of the items to a subscriber.
-func (t *typedTagged) Subscribe(ctx context.Context, subscriber typedSubscriber) {
+func (t *Tagged) Subscribe(ctx context.Context, subscriber Subscriber) {
 	t.items.Subscribe(ctx, subscriber)
 }
 
 // Close closes both caches.
-func (t *typedTagged) Close(ctx context.Context) error {
+func (t *Tagged) Close(ctx context.Context) error {
 	// t.prefix covers items and tags, so the first shutDown tries to deliver the pending invalidations of both.
 	return errors.Join(t.items.shutDown(ctx, t.prefix), t.generations.shutDown(ctx))
 }

@@ -1,4 +1,4 @@
-package nearcache
+package typed
 
 import (
 	"strings"
@@ -9,11 +9,11 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A member is a typedCache as the node sees it. It receives the node's invalidations, and passes them to the read path
+// A member is a Cache as the node sees it. It receives the node's invalidations, and passes them to the read path
 // and to the features. It implements node.Member and node.Typed, partly through the Pipeline.
 type member struct {
 	*readthrough.Pipeline
-	cache *typedCache
+	cache *Cache
 }
 
 func (m *member) Invalidate(full string, cause localcache.Cause) {
