@@ -21,7 +21,7 @@ var (
 )
 
 const reachRemedy = `A public type reaches it through a field, a method's signature or an inlined function.
-Put that behind the type's interface (see cacheCore in cache.go), or turn the method into a function.`
+Put that behind the type's interface (see Core in internal/cache/typed/core.go), or turn the method into a function.`
 
 func TestUsersCompileNoInternalTypes(t *testing.T) {
 	dependOnSources(t)

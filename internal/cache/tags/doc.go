@@ -4,6 +4,9 @@
 // the XOR of its tags' generations, followed by its key. Invalidating a tag replaces its generation, so readers stop
 // finding its items.
 //
+// The calls of a tagged cache begin in package typed: see its tagged.go. They use an Index to find the location for a
+// read (locate.go), a write (write.go) or a deletion (delete.go).
+//
 // # Why it is coherent
 //
 //   - A read gets the generations under the same staleness bound as the item. Any value stored under a generation was

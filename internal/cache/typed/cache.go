@@ -70,7 +70,7 @@ func Open(client *Client, config Config) (Core, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.warnOfMistakenPrefix()
+	c.warnOfConfigPrefix()
 	return c, nil
 }
 

@@ -33,7 +33,8 @@ func (c *Cache) attachFeatures(config Config) {
 		c.attachRefresh(config)
 	}
 	if c.client.Verifier != nil {
-		p.Samplers = append(p.Samplers, &audit.Verify{Verifier: c.client.Verifier, Reads: p, Counts: &c.Counts.Verified})
+		verify := &audit.Verify{Verifier: c.client.Verifier, Reads: p, Counts: &c.Counts.Verified}
+		p.Samplers = append(p.Samplers, verify)
 	}
 	if config.Shadow.SampleRate > 0 {
 		c.Shadows = true

@@ -155,7 +155,7 @@ func (t *Tagged) openItems(client *Client, config Config, complete Completer) er
 	if err != nil {
 		return err
 	}
-	c.warnOfMistakenPrefix()
+	c.warnOfConfigPrefix()
 	return nil
 }
 

@@ -17,8 +17,8 @@ import (
 
 // This file warns of probable mistakes of the program. The calls still succeed, because they may be intended.
 
-// warnOfMistakenPrefix warns if Config.Prefix is AllKeys or a pattern.
-func (c *Cache) warnOfMistakenPrefix() {
+// warnOfConfigPrefix warns if Config.Prefix is AllKeys or a pattern.
+func (c *Cache) warnOfConfigPrefix() {
 	n, name := c.client.Node, slog.String("cache", c.Name())
 	if !n.NoRedis {
 		n.WarnOfAllKeys(c.Reads.Keys.Prefix, name)

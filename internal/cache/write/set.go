@@ -32,10 +32,11 @@ type Options struct {
 //  1. checkCall refuses an invalid TTL, and a value that a deferred invalidation would erase.
 //  2. Encode checks the key, and makes the bytes and the TTL.
 //  3. evictAndAnnounce evicts the key on this node.
-//  4. With Config.Store, setThrough puts a marker into the key, calls Store, and replaces the marker with the value.
-//     Without it, put sends the value. If either fails, and a loader can restore the item, the key is deleted.
-//  5. evictAndAnnounce announces the key on the bus, and evicts it again. With tracking, Redis tells the other nodes.
-//  6. CallerError turns the Result into the error.
+//  4. Without Config.Store, put sends the value. If that fails, dropUnwritten deletes a reloadable item.
+//  5. With Config.Store, markAndStore puts a marker into the key instead. storeUnder calls Store, and replaces the
+//     marker with the value, or else deletes the key.
+//  6. evictAndAnnounce announces the key on the bus, and evicts it again. With tracking, Redis tells the other nodes.
+//  7. CallerError turns the Result into the error.
 func (w *Writer) Set(ctx context.Context, key string, value erased.Value, o Options) error {
 	ttl, err := w.checkCall(ctx, o, key)
 	if err != nil {
@@ -72,7 +73,7 @@ func (w *Writer) RefuseChanged(ctx context.Context, keys ...string) error {
 		"write it after DeferInvalidations has returned", w.Keys.Cache)
 }
 
-// ApplySet takes steps 2 to 5 of Set. A nonzero override replaces the item's TTL.
+// ApplySet takes steps 2 to 6 of Set. A nonzero override replaces the item's TTL.
 func (w *Writer) ApplySet(ctx context.Context, key string, value erased.Value, override time.Duration) Result {
 	encoded, err := w.Encode(key, value, override)
 	if err != nil {
@@ -132,6 +133,55 @@ func (w *Writer) evictAndAnnounce(ctx context.Context, keys []string, do func(fu
 	failures := do(full)
 	unannounced := w.Node.Announce(ctx, full) // also after a failure, because Redis may have executed the write
 	return Result{Failures: errs.AddPending(failures, len(full), unannounced)}
+}
+
+// put sends a value to Redis, in a cache without Store.
+func (w *Writer) put(ctx context.Context, full string, setting l2.Setting) error {
+	if err := w.Tombstones.WriteLag(ctx, full); err != nil {
+		return w.dropUnwritten(ctx, full, err)
+	}
+	// The callback runs only if the write finishes after its caller has returned.
+	err := w.Redis.Put(ctx, full, setting.Data, setting.TTL, func(err error) {
+		w.Node.Overwritten(full)
+		switch {
+		case !w.LoaderInfo.Configured: // do not delete: Redis may hold the only copy
+		case err != nil: // the value may still reach Redis, and overwrite a later write
+			w.Redis.QueueDelete(full)
+		default: // the late value may have overwritten the caller's next write
+			_ = w.delete(context.Background(), full) // a failed deletion is queued and retried
+		}
+	})
+	if ctx.Err() != nil && errors.Is(err, background.Cause(ctx)) {
+		return err // the write continues in the background
+	}
+	err = w.dropUnwritten(ctx, full, err)
+	w.deleteAfterBreak(ctx, []string{full}, one(err))
+	return err
+}
+
+// dropUnwritten deletes the old value of a key whose write failed, if the item can be loaded again. After a network
+// error, it queues the deletion. It returns the write's error.
+func (w *Writer) dropUnwritten(ctx context.Context, full string, cause error) error {
+	const consequence = "the value may not be stored"
+	switch {
+	case cause == nil || !w.LoaderInfo.HasLoader():
+		return node.Outage(ctx, cause, consequence)
+	case !reply.IsNetworkError(cause):
+		return errs.Join(node.Outage(ctx, cause, consequence), w.delete(ctx, full))
+	case errors.Is(cause, errs.ErrClosed):
+		w.Redis.QueueDelete(full) // Close makes a last attempt, or the queue logs the loss
+		return errs.Pending(cause)
+	}
+	queued := w.Redis.QueueDelete(full)
+	return node.Outage(ctx, errs.Unaccepted(cause, queued), consequence)
+}
+
+// deleteAfterBreak sends the pending deletions at once if a write has failed only on a broken connection. Redis is
+// probably healthy, and a serverless platform may freeze the process as soon as the call returns.
+func (w *Writer) deleteAfterBreak(ctx context.Context, full []string, failures []error) {
+	if slices.ContainsFunc(failures, send.ConnectionBroke) {
+		w.Redis.TryPending(ctx, full)
+	}
 }
 
 // setThrough writes to the database and then to Redis.
@@ -274,55 +324,6 @@ func (w *Writer) encodeSaved(key string, value erased.Value, encoded *Encoded) e
 		encoded.TTL = w.Expiry.Remote(entry, encoded.override)
 	}
 	return nil
-}
-
-// put sends a value to Redis, in a cache without Store.
-func (w *Writer) put(ctx context.Context, full string, setting l2.Setting) error {
-	if err := w.Tombstones.WriteLag(ctx, full); err != nil {
-		return w.dropUnwritten(ctx, full, err)
-	}
-	// The callback runs only if the write finishes after its caller has returned.
-	err := w.Redis.Put(ctx, full, setting.Data, setting.TTL, func(err error) {
-		w.Node.Overwritten(full)
-		switch {
-		case !w.LoaderInfo.Configured: // do not delete: Redis may hold the only copy
-		case err != nil: // the value may still reach Redis, and overwrite a later write
-			w.Redis.QueueDelete(full)
-		default: // the late value may have overwritten the caller's next write
-			_ = w.delete(context.Background(), full) // a failed deletion is queued and retried
-		}
-	})
-	if ctx.Err() != nil && errors.Is(err, background.Cause(ctx)) {
-		return err // the write continues in the background
-	}
-	err = w.dropUnwritten(ctx, full, err)
-	w.deleteAfterBreak(ctx, []string{full}, one(err))
-	return err
-}
-
-// dropUnwritten deletes the old value of a key whose write failed, if the item can be loaded again. After a network
-// error, it queues the deletion. It returns the write's error.
-func (w *Writer) dropUnwritten(ctx context.Context, full string, cause error) error {
-	const consequence = "the value may not be stored"
-	switch {
-	case cause == nil || !w.LoaderInfo.HasLoader():
-		return node.Outage(ctx, cause, consequence)
-	case !reply.IsNetworkError(cause):
-		return errs.Join(node.Outage(ctx, cause, consequence), w.delete(ctx, full))
-	case errors.Is(cause, errs.ErrClosed):
-		w.Redis.QueueDelete(full) // Close makes a last attempt, or the queue logs the loss
-		return errs.Pending(cause)
-	}
-	queued := w.Redis.QueueDelete(full)
-	return node.Outage(ctx, errs.Unaccepted(cause, queued), consequence)
-}
-
-// deleteAfterBreak sends the pending deletions at once if a write has failed only on a broken connection. Redis is
-// probably healthy, and a serverless platform may freeze the process as soon as the call returns.
-func (w *Writer) deleteAfterBreak(ctx context.Context, full []string, failures []error) {
-	if slices.ContainsFunc(failures, send.ConnectionBroke) {
-		w.Redis.TryPending(ctx, full)
-	}
 }
 
 // A Result is the outcome of a write, before it becomes the caller's error. The zero Result is a success.

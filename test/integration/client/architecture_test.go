@@ -77,6 +77,27 @@ func TestImportsPointDown(t *testing.T) {
 	}
 }
 
+// Tags have one home: only the files tagged*.go of package typed know how tagged items are located.
+func TestOnlyTheTaggedCacheImportsTags(t *testing.T) {
+	t.Parallel()
+	const tags = module + "/internal/cache/tags"
+	for name, imports := range productPackages(t) {
+		if name != "typed" && slices.Contains(imports, tags) {
+			t.Errorf("package %s imports package tags", name)
+		}
+	}
+	typed, err := build.ImportDir(filepath.Join(root, "internal/cache/typed"), 0)
+	Check(t, err)
+	if len(typed.ImportPos[tags]) == 0 {
+		t.Error("package typed does not import package tags")
+	}
+	for _, position := range typed.ImportPos[tags] {
+		if file := filepath.Base(position.Filename); !strings.HasPrefix(file, "tagged") {
+			t.Errorf("%s in package typed imports package tags", file)
+		}
+	}
+}
+
 // nameOf returns the diagram's name for an import path.
 func nameOf(importPath string) string {
 	if command, ok := strings.CutPrefix(importPath, module+"/cmd/"); ok {
