@@ -60,12 +60,12 @@ func (g Generation) encodeHead(head *[LocationBytes]byte) {
 	base64.RawURLEncoding.Encode(head[:], g[:])
 }
 
-// Locate returns the location of a key under this generation: the key under which its item is stored.
-func (g Generation) Locate(key string) string {
+// Location returns the location of a key under this generation: the key under which its item is stored.
+func (g Generation) Location(key string) string {
 	var head [LocationBytes]byte
 	g.encodeHead(&head)
 	return string(head[:]) + key
 }
 
-// KeyOf is the inverse of Generation.Locate.
+// KeyOf is the inverse of Generation.Location.
 func KeyOf(location string) string { return location[LocationBytes:] }

@@ -29,7 +29,7 @@ import (
 
 // unknownHead begins an item's substitute location. That location also stands for the item on the bus: see
 // announceUnlocated.
-var unknownHead = Generation{}.Locate("")
+var unknownHead = Generation{}.Location("")
 
 // Findable reports whether writers can find an item at a location. They cannot find a substitute location. Findable
 // implements readthrough.Registry.

@@ -43,11 +43,11 @@ type Config struct {
 // FailSafe is nearcache.FailSafe.
 type FailSafe struct{ MaxAge, SoftTimeout, RetryAfter time.Duration }
 
-// HasLoader reports whether the config has Load or LoadMany.
-func (c Config) HasLoader() bool { return c.Load != nil || c.LoadMany != nil }
+// HasLoadFunc reports whether the config has Load or LoadMany.
+func (c Config) HasLoadFunc() bool { return c.Load != nil || c.LoadMany != nil }
 
 // Reloads reports whether every item can be loaded again.
-func (c Config) Reloads() bool { return c.HasLoader() || c.LoadPerCall }
+func (c Config) Reloads() bool { return c.HasLoadFunc() || c.LoadPerCall }
 
 // Errors makes the errors of one cache. The root package implements it, because it declares their types.
 type Errors interface {

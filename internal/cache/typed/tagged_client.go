@@ -109,7 +109,7 @@ func (c *Client) invalidateTaggedWithin(ctx context.Context, prefix string, earl
 	err := earlier
 	for _, t := range c.TaggedCaches() {
 		if item, ok := t.ItemOf(prefix); ok && item != "" {
-			err = errs.Join(err, t.renewAll(ctx))
+			err = errs.Join(err, t.invalidateEverything(ctx))
 		}
 	}
 	return err
@@ -121,7 +121,7 @@ func (c *Client) invalidateTaggedOverlapping(ctx context.Context, prefix string)
 		if !overlap(t.prefix, prefix) {
 			continue
 		}
-		if err := t.renewAll(ctx); err != nil {
+		if err := t.invalidateEverything(ctx); err != nil {
 			return err
 		}
 	}

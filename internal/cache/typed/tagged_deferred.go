@@ -53,9 +53,9 @@ func (d deferredTags) Deliver(ctx context.Context, names []string, repeat bool) 
 			client.Node.Remote.ScheduleSecondDeletion(t.index.RepeatKeysOfTags(names), 0)
 		}
 		if slices.Contains(names, tags.Everything) {
-			return t.renewAll(ctx)
+			return t.invalidateEverything(ctx)
 		}
-		return t.renew(ctx, lists.Map(names, tags.Name))
+		return t.invalidateNames(ctx, lists.Map(names, tags.Name))
 	})
 }
 

@@ -19,7 +19,7 @@ import (
 // InvalidateTags gives each tag a new generation, so that no reader finds the items under the old one. The steps are:
 //
 //  1. CheckTags refuses an invalid tag. In a scope, deferTags records the tags for later.
-//  2. renew tells the index, which ends what it has derived from the old generations.
+//  2. invalidateNames tells the index, which ends what it has derived from the old generations.
 //  3. replaceGenerations writes a random value to each tag's Redis key, as SetMany does. Every node then evicts the old
 //     generation, as it would any item.
 //  4. If that write fails, replaceGenerations deletes the keys, and the next reader creates a new generation.
@@ -35,7 +35,7 @@ func (t *Tagged) InvalidateTags(ctx context.Context, userTags []string) error {
 	if t.deferTags(ctx, userTags...) {
 		return nil
 	}
-	return t.renew(ctx, lists.Map(userTags, tags.Name))
+	return t.invalidateNames(ctx, lists.Map(userTags, tags.Name))
 }
 
 // InvalidateAll is InvalidateTags for the tag that every item has.
@@ -44,15 +44,15 @@ func (t *Tagged) InvalidateAll(ctx context.Context) error {
 	if t.deferTags(ctx, tags.Everything) {
 		return nil
 	}
-	return t.renewAll(ctx)
+	return t.invalidateEverything(ctx)
 }
 
-func (t *Tagged) renewAll(ctx context.Context) error {
-	return t.renew(ctx, []string{tags.Name(tags.Everything)})
+func (t *Tagged) invalidateEverything(ctx context.Context) error {
+	return t.invalidateNames(ctx, []string{tags.Name(tags.Everything)})
 }
 
-// renew replaces the generations of the named tags on all nodes, at once.
-func (t *Tagged) renew(ctx context.Context, names []string) error {
+// invalidateNames replaces the generations of the named tags on all nodes, at once.
+func (t *Tagged) invalidateNames(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
@@ -102,7 +102,7 @@ func (t *Tagged) Clear(ctx context.Context, options BulkOptions) (removed int64,
 	if err := refuseScan(ctx, "Clear"); err != nil {
 		return 0, err
 	}
-	switch err := t.renewAll(ctx); {
+	switch err := t.invalidateEverything(ctx); {
 	case t.index.Redis == nil || errors.Is(err, errs.ErrClosed):
 		return 0, err
 	case err != nil:
@@ -141,18 +141,18 @@ func (t *Tagged) delete(ctx context.Context, keys []string) write.Result {
 		return write.Rejected(err)
 	}
 	if t.index.Redis == nil {
-		return t.renewOwnTags(ctx, keys)
+		return t.invalidateOwnTags(ctx, keys)
 	}
 	return t.index.Delete(ctx, keys, func(locations []string) write.Result {
 		return t.items.writes.ApplyDelete(ctx, locations)
 	})
 }
 
-// renewOwnTags invalidates items on a client without Redis, where each item also has a tag of its own. The error of
-// renew is complete, so the Result passes it on unchanged, as a Rejection.
-func (t *Tagged) renewOwnTags(ctx context.Context, keys []string) write.Result {
+// invalidateOwnTags invalidates items on a client without Redis, where each item also has a tag of its own. The error of
+// invalidateNames is complete, so the Result passes it on unchanged, as a Rejection.
+func (t *Tagged) invalidateOwnTags(ctx context.Context, keys []string) write.Result {
 	if err := t.index.CheckItems(keys); err != nil {
 		return write.Rejected(err)
 	}
-	return write.Rejected(t.renew(ctx, lists.Map(keys, tags.OwnName)))
+	return write.Rejected(t.invalidateNames(ctx, lists.Map(keys, tags.OwnName)))
 }

@@ -47,7 +47,7 @@ func (t *Tagged) read(
 	var place tags.Place
 	if err := t.index.LocateItem(ctx, key, reader, &place); err != nil {
 		if errors.Is(err, tags.ErrChanged) {
-			return nil, p.GetChanged(ctx, tags.Generation{}.Locate(key), o, load)
+			return nil, p.GetChanged(ctx, tags.Generation{}.Location(key), o, load)
 		}
 		t.noteUnlocated(o)
 		return nil, readthrough.Result{Err: err}
@@ -116,7 +116,7 @@ func (t *Tagged) GetMany(
 	if scope := deferral.Holding(ctx); scope != nil {
 		var changed []string
 		keys, changed = splitChanged(scope, t.isChanged, keys)
-		changed = lists.Map(changed, tags.Generation{}.Locate)
+		changed = lists.Map(changed, tags.Generation{}.Location)
 		ofChanged = t.items.Reads.GetManyChanged(ctx, changed, load, o, byUserKey{items})
 	}
 	reader := t.reader(o, load != nil)

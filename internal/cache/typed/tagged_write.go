@@ -42,15 +42,15 @@ func (t *Tagged) locateAndSet(
 	}
 	if t.index.Redis == nil {
 		for i, key := range keys {
-			if _, err := t.items.writes.Encode(tags.Generation{}.Locate(key), values[i], ttl); err != nil {
+			if _, err := t.items.writes.Encode(tags.Generation{}.Location(key), values[i], ttl); err != nil {
 				return write.Rejected(err)
 			}
 		}
-		return t.renewOwnTags(ctx, keys)
+		return t.invalidateOwnTags(ctx, keys)
 	}
 	ttls := make([]time.Duration, len(keys))
 	for i, key := range keys {
-		ttls[i] = t.maxTTL(tags.Generation{}.Locate(key), values[i], ttl)
+		ttls[i] = t.maxTTL(tags.Generation{}.Location(key), values[i], ttl)
 	}
 	return t.index.Write(ctx, tags.Set, keys, ttls, func(locations []string, indexes []int) write.Result {
 		return set(ctx, locations, lists.Pick(values, indexes), ttl)

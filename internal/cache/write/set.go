@@ -110,11 +110,12 @@ func (w *Writer) Encode(key string, value erased.Value, override time.Duration) 
 	}
 	encoded.entry, encoded.override = entry, override
 	encoded.Data, err = w.Codec.EncodeWritten(key, value)
-	encoded.TTL = w.ttl(key, entry, override)
+	encoded.TTL = w.chooseTTL(key, entry, override)
 	return encoded, err
 }
 
-func (w *Writer) ttl(key string, entry expiry.Entry, override time.Duration) time.Duration {
+// chooseTTL returns the TTL of a write, and tells the read path to expect that write.
+func (w *Writer) chooseTTL(key string, entry expiry.Entry, override time.Duration) time.Duration {
 	ttl := w.Expiry.Remote(entry, override)
 	w.Reads.Storing(key, ttl)
 	return ttl

@@ -38,7 +38,7 @@ func (w *Writer) ApplyTouch(ctx context.Context, key string, override time.Durat
 	}
 	shortened := false
 	result := w.evictAndAnnounce(ctx, []string{key}, func(full []string) []error {
-		touched, hadMore, err := w.Redis.Touch(ctx, full[0], w.ttl(key, expiry.Entry{}, override), usual)
+		touched, hadMore, err := w.Redis.Touch(ctx, full[0], w.chooseTTL(key, expiry.Entry{}, override), usual)
 		shortened = hadMore
 		if err == nil && !touched {
 			return one(errs.ErrNotFound)
