@@ -12,8 +12,8 @@ import (
 )
 
 // A Tagged is a nearcache.Tagged without its value type. It consists of two plain caches. One holds each tag's
-// generation, the random number that InvalidateTag replaces. The other holds each item at its location: the generations
-// of its tags, followed by its key. So every call first finds the location, and then calls the cache of the items.
+// generation, the random number that InvalidateTag replaces. The other holds each item at its location: the XOR of its
+// tags' generations, followed by its key. So every call first finds the location, and then uses the cache of the items.
 //
 // The files tagged*.go are the home of tags:
 //

@@ -93,14 +93,23 @@ func (t *Tagged) deleteEach(ctx context.Context, keys []string) []error {
 			valid = append(valid, i)
 		}
 	}
-	result := t.delete(ctx, lists.Pick(keys, valid))
-	for n, i := range valid {
-		failures[i] = result.Rejection
-		if result.Rejection == nil && result.Failures != nil {
-			failures[i] = result.Failures[n]
-		}
+	for n, err := range t.deleteValid(ctx, lists.Pick(keys, valid)) {
+		failures[valid[n]] = err
 	}
 	return failures
+}
+
+// deleteValid deletes valid items, and returns nil or one result per key.
+func (t *Tagged) deleteValid(ctx context.Context, keys []string) []error {
+	forAll := func(err error) []error { return slices.Repeat([]error{err}, len(keys)) }
+	if t.index.Redis == nil {
+		return forAll(t.invalidateOwnTags(ctx, keys))
+	}
+	result := t.delete(ctx, keys)
+	if result.Rejection != nil {
+		return forAll(result.Rejection)
+	}
+	return result.Failures
 }
 
 // invalidateTaggedWithin invalidates all items of each cache of which prefix names only some. A scan cannot find those,

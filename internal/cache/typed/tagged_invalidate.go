@@ -1,6 +1,7 @@
 package typed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -22,7 +23,8 @@ import (
 //  2. invalidateNames tells the index, which ends what it has derived from the old generations.
 //  3. replaceGenerations writes a random value to each tag's Redis key, as SetMany does. Every node then evicts the old
 //     generation, as it would any item.
-//  4. If that write fails, replaceGenerations deletes the keys, and the next reader creates a new generation.
+//  4. If that write fails, the keys are deleted, and the next reader creates a new generation. Without Redis, or if ctx
+//     has ended, that deletion replaces step 3.
 func (t *Tagged) InvalidateTags(ctx context.Context, userTags []string) error {
 	if slices.ContainsFunc(userTags, keycodec.LooksLikePattern) {
 		t.items.Reads.WarnOnce(readthrough.PatternTag, "nearcache: a tag is not a pattern, so its * matches only "+
@@ -128,11 +130,14 @@ func (t *Tagged) deleteAs(ctx context.Context, operation string, keys []string) 
 	if t.deferItems(ctx, keys) {
 		return nil
 	}
+	if t.index.Redis == nil {
+		return t.invalidateOwnTags(ctx, keys)
+	}
 	result := t.delete(ctx, keys)
 	return t.items.writes.DeletionError(operation, keys, result)
 }
 
-// delete deletes items at their locations, at once.
+// delete deletes items at their locations in Redis, at once.
 func (t *Tagged) delete(ctx context.Context, keys []string) write.Result {
 	if len(keys) == 0 {
 		return write.Result{}
@@ -140,19 +145,18 @@ func (t *Tagged) delete(ctx context.Context, keys []string) write.Result {
 	if err := t.items.Reads.Lifetime.Err(); err != nil {
 		return write.Rejected(err)
 	}
-	if t.index.Redis == nil {
-		return t.invalidateOwnTags(ctx, keys)
-	}
 	return t.index.Delete(ctx, keys, func(locations []string) write.Result {
 		return t.items.writes.ApplyDelete(ctx, locations)
 	})
 }
 
-// invalidateOwnTags invalidates items on a client without Redis, where each item also has a tag of its own. The error of
-// invalidateNames is complete, so the Result passes it on unchanged, as a Rejection.
-func (t *Tagged) invalidateOwnTags(ctx context.Context, keys []string) write.Result {
-	if err := t.index.CheckItems(keys); err != nil {
-		return write.Rejected(err)
+// invalidateOwnTags replaces delete on a client without Redis, where each item also has a tag of its own.
+func (t *Tagged) invalidateOwnTags(ctx context.Context, keys []string) error {
+	if len(keys) == 0 {
+		return nil
 	}
-	return write.Rejected(t.invalidateNames(ctx, lists.Map(keys, tags.OwnName)))
+	if err := cmp.Or(t.items.Reads.Lifetime.Err(), t.index.CheckItems(keys)); err != nil {
+		return err
+	}
+	return t.invalidateNames(ctx, lists.Map(keys, tags.OwnName))
 }

@@ -14,47 +14,36 @@ import (
 
 // Set writes an item at its current location.
 func (t *Tagged) Set(ctx context.Context, key string, value erased.Value, o write.Options) error {
-	setOne := func(ctx context.Context, locations []string, values []erased.Value, ttl time.Duration) write.Result {
-		return t.items.writes.ApplySet(ctx, locations[0], values[0], ttl)
+	keys, values := []string{key}, []erased.Value{value}
+	ttl, err := t.checkSet(ctx, keys, o)
+	if err != nil {
+		return err
 	}
-	result := t.locateAndSet(ctx, []string{key}, []erased.Value{value}, o, setOne)
+	if t.index.Redis == nil {
+		return t.setWithoutRedis(ctx, keys, values, ttl)
+	}
+	set := func(locations []string, _ []int) write.Result {
+		return t.items.writes.ApplySet(ctx, locations[0], value, ttl)
+	}
+	result := t.index.Write(ctx, tags.Set, keys, t.maxTTLs(keys, values, ttl), set)
 	return t.items.writes.CallerError("set", result)
 }
 
 // SetMany is Set for several items.
 func (t *Tagged) SetMany(ctx context.Context, items map[string]erased.Value, o write.Options) error {
 	keys, values := split(items)
-	result := t.locateAndSet(ctx, keys, values, o, t.items.writes.ApplySetMany)
-	return t.items.writes.BatchError("set", keys, result)
-}
-
-// A setFunc writes values at their items' locations. A nonzero ttl overrides the items' own.
-type setFunc func(ctx context.Context, locations []string, values []erased.Value, ttl time.Duration) write.Result
-
-// locateAndSet finds the current locations of items, and passes them to set. Without Redis, a write caches nothing, so
-// it only checks the values and invalidates the items.
-func (t *Tagged) locateAndSet(
-	ctx context.Context, keys []string, values []erased.Value, o write.Options, set setFunc,
-) write.Result {
-	ttl, err := t.beforeWrite(o, keys...)
-	if err = cmp.Or(err, t.items.writes.RefuseChanged(ctx, keys...)); err != nil {
-		return write.Rejected(err)
+	ttl, err := t.checkSet(ctx, keys, o)
+	if err != nil {
+		return err
 	}
 	if t.index.Redis == nil {
-		for i, key := range keys {
-			if _, err := t.items.writes.Encode(tags.Generation{}.Location(key), values[i], ttl); err != nil {
-				return write.Rejected(err)
-			}
-		}
-		return t.invalidateOwnTags(ctx, keys)
+		return t.setWithoutRedis(ctx, keys, values, ttl)
 	}
-	ttls := make([]time.Duration, len(keys))
-	for i, key := range keys {
-		ttls[i] = t.maxTTL(tags.Generation{}.Location(key), values[i], ttl)
+	set := func(locations []string, indexes []int) write.Result {
+		return t.items.writes.ApplySetMany(ctx, locations, lists.Pick(values, indexes), ttl)
 	}
-	return t.index.Write(ctx, tags.Set, keys, ttls, func(locations []string, indexes []int) write.Result {
-		return set(ctx, locations, lists.Pick(values, indexes), ttl)
-	})
+	result := t.index.Write(ctx, tags.Set, keys, t.maxTTLs(keys, values, ttl), set)
+	return t.items.writes.BatchError("set", keys, result)
 }
 
 // beforeWrite returns the TTL override of the options, or why nothing can be written.
@@ -62,6 +51,31 @@ func (t *Tagged) beforeWrite(o write.Options, keys ...string) (time.Duration, er
 	t.items.noteWrite(keys...)
 	ttl, err := t.items.writes.TTLOverride(o)
 	return ttl, cmp.Or(err, t.items.Reads.Lifetime.Err())
+}
+
+// checkSet is beforeWrite for new values, which a deferred invalidation must not erase.
+func (t *Tagged) checkSet(ctx context.Context, keys []string, o write.Options) (time.Duration, error) {
+	ttl, err := t.beforeWrite(o, keys...)
+	return ttl, cmp.Or(err, t.items.writes.RefuseChanged(ctx, keys...))
+}
+
+// setWithoutRedis checks the values and invalidates the items, because a write without Redis caches nothing.
+func (t *Tagged) setWithoutRedis(ctx context.Context, keys []string, values []erased.Value, ttl time.Duration) error {
+	for i, key := range keys {
+		if _, err := t.items.writes.Encode(tags.Generation{}.Location(key), values[i], ttl); err != nil {
+			return t.items.writes.CallerError("set", write.Rejected(err))
+		}
+	}
+	return t.invalidateOwnTags(ctx, keys)
+}
+
+// maxTTLs is maxTTL for items whose locations are still unknown.
+func (t *Tagged) maxTTLs(keys []string, values []erased.Value, override time.Duration) []time.Duration {
+	ttls := make([]time.Duration, len(keys))
+	for i, key := range keys {
+		ttls[i] = t.maxTTL(tags.Generation{}.Location(key), values[i], override)
+	}
+	return ttls
 }
 
 // maxTTL returns the longest TTL that a value can get. Its registration must last as long: see tags.Index.Register.

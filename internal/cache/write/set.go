@@ -37,6 +37,8 @@ type Options struct {
 //     marker with the value, or else deletes the key.
 //  6. evictAndAnnounce announces the key on the bus, and evicts it again. With tracking, Redis tells the other nodes.
 //  7. CallerError turns the Result into the error.
+//
+// Steps 4 and 5 run inside methods of Repeats, so that no repeat of an earlier invalidation erases the value.
 func (w *Writer) Set(ctx context.Context, key string, value erased.Value, o Options) error {
 	ttl, err := w.checkCall(ctx, o, key)
 	if err != nil {
@@ -337,7 +339,7 @@ type Result struct {
 	Failures []error
 }
 
-// Rejected returns the Result of a call that has changed nothing. If err is nil, that is a success.
+// Rejected returns the Result of a call that has changed nothing.
 func Rejected(err error) Result { return Result{Rejection: err} }
 
 // Failed returns the Result of a write of one key that has begun. If err is nil, that is a success.

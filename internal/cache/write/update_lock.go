@@ -3,11 +3,13 @@ package write
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
@@ -16,6 +18,9 @@ import (
 
 // A fleetLock is an item's lock in Redis. With Store, it lets one Update of the item run at a time on all nodes. The
 // zero fleetLock holds nothing.
+//
+// The lock is dirty while Redis may hold another value than the database. If it ends that way, its next holder deletes
+// the key before it reads.
 type fleetLock struct {
 	*l2.Lock
 	keepUntil time.Time // zero until Store has written in a transaction
@@ -35,11 +40,19 @@ func (l *fleetLock) renew(ctx context.Context) (held bool, err error) {
 	return held, err
 }
 
+// beginStore marks the lock as dirty, in case Store or this node never finishes.
+func (l *fleetLock) beginStore() { l.Dirty = true }
+
+// endStore takes the error of storeUnder. The lock stays dirty if Redis may still hold an old value.
+func (l *fleetLock) endStore(err error) {
+	l.Dirty = errors.Is(err, errs.ErrPending) || errors.Is(err, errs.ErrLost) || errors.Is(err, errs.ErrClosed)
+}
+
 // lockFleet acquires the item's lock in Redis, unless the caller already holds it. No other Update of the item then
 // runs on any node. The caller calls unlockFleet, even after an error.
 //
-// A dirty lock means that its last holder may have changed the database without deleting the key. The key may then hold
-// an older value that a reader has loaded meanwhile, so lockFleet deletes the key if the cache has a loader.
+// If the lock is dirty, the key may hold an older value that a reader has loaded meanwhile. lockFleet then deletes the
+// key, if the cache has a loader.
 func (w *Writer) lockFleet(ctx context.Context, key string, lock *fleetLock) Result {
 	acquired := lock.Lock != nil
 	if !acquired {

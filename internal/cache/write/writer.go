@@ -28,6 +28,7 @@ import (
 
 // Redis is the part of l2.Store that a Writer uses.
 type Redis interface {
+	Repeats
 	Put(ctx context.Context, key string, data []byte, ttl time.Duration, late func(error)) error
 	PutMany(ctx context.Context, keys []string, values []l2.Setting) []error
 	AwaitLateWrites(ctx context.Context, keys ...string) []error
@@ -38,11 +39,23 @@ type Redis interface {
 	ScheduleSecondDeletion(keys []string, goneTTL time.Duration)
 	TryPending(ctx context.Context, keys []string)
 	QueueDelete(key string) (queued bool)
-	WriteAndRemember(keys []string, write func() []error) []error
-	WriteThrough(key string, data []byte, ttl time.Duration, write func() (written bool, err error)) (bool, error)
-	Overwrite(keys []string, write func() []error) []error
-	Supersede(keys []string, write func() []error) []error
 	RunDetached(ctx context.Context, do func(context.Context) error, written ...string) error
+}
+
+// Repeats is the part of repeat.Repeats that a Writer uses. A node repeats some invalidations, after a failover or a
+// cancelled database write. These methods send nothing: each calls write, and records what it means for those repeats.
+type Repeats interface {
+	// Overwrite ends all repeats for the written keys, because Redis may hold the only copy of the new values.
+	Overwrite(keys []string, write func() []error) []error
+
+	// Supersede ends only the second deletions. It is for values that the database has too.
+	Supersede(keys []string, write func() []error) []error
+
+	// WriteThrough remembers such a value. If a failover loses it, the node deletes the key.
+	WriteThrough(key string, data []byte, ttl time.Duration, write func() (written bool, err error)) (bool, error)
+
+	// WriteAndRemember remembers a write as an invalidation: see Writer.SetInvalidates.
+	WriteAndRemember(keys []string, write func() []error) []error
 }
 
 // Leases is the part of l2.Leases that a Writer uses.
@@ -113,7 +126,7 @@ type Writer struct {
 
 	// Check fails if the cache is closed, or cannot hold the key.
 	Check func(key string) error
-	// Read reads an item for Update: see readthrough.Pipeline.ForUpdate.
+	// Read reads an item for Update: see readthrough.Pipeline.ForUpdate, and ForStore for a cache with Store.
 	Read        func(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error)
 	TraceParent func(context.Context) string
 
