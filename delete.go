@@ -47,38 +47,3 @@ type BulkOptions struct {
 	// goroutine. Default nil.
 	Progress func(done int)
 }
-
-// Forget erases every copy of the items with these Redis keys, prefix included: "user:42" for the item "42" under
-// "user:". Use it for a person who asks to be forgotten. It covers Redis, L1 on all nodes, and their fail-safe values.
-// Running loads and refreshes are not stored. Delete the data in the database first, because the next read loads it
-// again. What [Client.Invalidate] says about keys applies.
-//
-// When Forget returns nil, Redis holds nothing of the items, and no node returns them for longer than its
-// Options.MaxStaleness. Only a node that is cut off from Redis may still return a last good value. Once it reaches
-// Redis again, it checks what was forgotten in the last 30 days before FailSafe returns anything.
-//
-// Forget erases an item of a Tagged cache only if this client has opened that cache. Otherwise it returns nil, and logs
-// a warning if it finds the item's tags in Redis.
-//
-// An error says what may be left, with a KeyError for each of several keys. It is safe to call Forget again.
-//
-// Invalidate and Delete cost less, but leave two things behind. One is the fail-safe values on other nodes, if the
-// cache has no FailSafe on this node. The other is unreachable items of a Tagged cache under earlier generations of
-// their tags, which stay in Redis until they expire. To delete those, Forget scans all keys of each server.
-//
-//go:noinline
-func (c *Client) Forget(ctx context.Context, keys ...string) error {
-	return cachesOf(c).Forget(ctx, keys)
-}
-
-// Flush empties L1 on this node, for all caches. With Options.Bus it does so on every node. Use Flush when you cannot
-// tell which items changed, for example after an import. After it returns, with or without an error, no read on this
-// node gets a value that was fetched or loaded before.
-//
-// Redis keeps its items. To invalidate those on all nodes, delete them in Redis.
-//
-// The error is ErrClosed, or that of the bus: see [broadcast.Bus.Publish]. Without Redis, or with RequireBus, it also
-// wraps [ErrPending], and this node keeps trying.
-func (c *Client) Flush(ctx context.Context) error { return c.core.Flush(ctx) }
-
-func (c *client) Flush(ctx context.Context) error { return c.node.Flush(ctx) }
