@@ -137,7 +137,7 @@ func TestTheRecordsOfAnOutageExpire(t *testing.T) {
 		f := fake{down: errs.ErrUnavailable}
 		x := f.index("a")
 		for i := range 1000 {
-			x.Answered(x.prepareSubstitute(strconv.Itoa(i)))
+			x.OutdateOtherCopy(x.prepareSubstitute(strconv.Itoa(i)))
 			time.Sleep(x.MaxStaleness / 10)
 		}
 		if n := len(x.outage.records); n < 10 || n > 25 {

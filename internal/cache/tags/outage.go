@@ -121,9 +121,9 @@ func (x *Index) prepareReal(location string) {
 	}
 }
 
-// Answered outdates an item's other copy. Call it before a read returns a value or a not-found result from a location.
+// OutdateOtherCopy outdates an item's other copy. Call it before a read returns a value or a not-found result from a location.
 // A hit may skip the call unless InOutage is true, because a substitute copy is never a hit at the first look.
-func (x *Index) Answered(location string) {
+func (x *Index) OutdateOtherCopy(location string) {
 	key := KeyOf(location)
 	if x.Findable(location) {
 		x.outdateItems(key)

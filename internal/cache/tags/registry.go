@@ -152,7 +152,7 @@ func (x *Index) findInRedis(ctx context.Context, keys, taggings []string) (found
 	read := x.readRedis(ctx, distinct(slices.Concat(tags...)))
 	found, failures = make([]string, len(keys)), make([]error, len(keys))
 	for i, key := range keys {
-		location, err := read.locate(key, tags[i])
+		location, err := read.locationOf(key, tags[i])
 		found[i], failures[i] = x.Items.Full(location), err
 	}
 	return found, failures, read.found

@@ -64,13 +64,13 @@ func (t *Tagged) read(
 	if readthrough.IsHit(found, result) && !p.NeedsHooks(q, found) {
 		hit = found
 		if t.index.InOutage() {
-			t.index.Answered(place.Location(key))
+			t.index.OutdateOtherCopy(place.Location(key))
 		}
 	} else {
 		l := readthrough.Lookup{Key: place.Location(key), Hash: hash, Found: found, Result: result}
 		answer = p.Get(ctx, l, q, load)
 		if q.Stores() && errs.Failure(answer.Err) == nil {
-			t.index.Answered(l.Key)
+			t.index.OutdateOtherCopy(l.Key)
 		}
 	}
 	tag := place.Stale
@@ -136,21 +136,21 @@ func (t *Tagged) GetMany(
 	}
 	report := t.items.Reads.GetMany(ctx, located, load, reader.Options, byUserKey{items})
 	if t.items.Reads.Query(ctx, reader.Options).Stores() {
-		t.noteAnswers(located, report.Failures)
+		t.outdateOtherCopies(located, report.Failures)
 	}
 	ofItems := t.items.withUserKeys(append(ofChanged, report.Failures...))
 	return t.items.joinFailures(append(unlocated, ofItems...), 0)
 }
 
-// noteAnswers passes the locations of a batch that have not failed to tags.Index.Answered.
-func (t *Tagged) noteAnswers(locations []string, failures []readthrough.Failure) {
+// outdateOtherCopies passes the locations of a batch that have not failed to tags.Index.OutdateOtherCopy.
+func (t *Tagged) outdateOtherCopies(locations []string, failures []readthrough.Failure) {
 	var failed map[string]bool
 	for _, failure := range failures {
 		lists.Put(&failed, failure.Key, true)
 	}
 	for _, location := range locations {
 		if !failed[location] {
-			t.index.Answered(location)
+			t.index.OutdateOtherCopy(location)
 		}
 	}
 }

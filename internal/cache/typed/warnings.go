@@ -113,16 +113,16 @@ func (c *Client) warnOfMistakenPrefix(prefix string) {
 // see deferral.InRun.
 func lacksScope(ctx context.Context) bool { return deferral.InRun() && !deferral.Of(ctx).IsOpen() }
 
-// checkScope warns if an invalidation of this cache lacks its scope.
-func (c *Cache) checkScope(ctx context.Context) {
+// warnIfUnscoped warns if an invalidation of this cache lacks its scope.
+func (c *Cache) warnIfUnscoped(ctx context.Context) {
 	if lacksScope(ctx) {
 		c.client.warnOfMissingScope(&c.entry)
 	}
 }
 
-// checkScope warns if an invalidation of Redis keys, or of a prefix of one cache's keys, lacks its scope. It cannot see
+// warnIfUnscoped warns if an invalidation of Redis keys, or of a prefix of one cache's keys, lacks its scope. It cannot see
 // a cache that the client has not opened.
-func (c *Client) checkScope(ctx context.Context, keys ...string) {
+func (c *Client) warnIfUnscoped(ctx context.Context, keys ...string) {
 	if !lacksScope(ctx) {
 		return
 	}

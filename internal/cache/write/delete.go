@@ -90,7 +90,7 @@ func (w *Writer) callRemove(ctx context.Context, key string) error {
 
 // invalidate deletes items in Redis and on all nodes, or defers that. The caller has called Node.Begin.
 func (w *Writer) invalidate(ctx context.Context, keys []string) []error {
-	if w.defers(ctx, keys...) {
+	if w.deferInvalidation(ctx, keys...) {
 		return nil
 	}
 	return w.Redis.Delete(ctx, lists.Map(keys, w.Keys.Full), 0)

@@ -276,7 +276,7 @@ func untilDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 // callStore is callSource for Store. In a scope it also defers an invalidation, because the transaction may roll back.
 // That needs a loader, which restores the item.
 func (w *Writer) callStore(ctx context.Context, key string, value erased.Value) (uncommitted bool, err error) {
-	deferred := w.LoaderInfo.Configured && w.defers(ctx, key)
+	deferred := w.LoaderInfo.Configured && w.deferInvalidation(ctx, key)
 	uncommitted, err = w.callSource(ctx, "Config.Store", key, func(ctx context.Context) error {
 		return w.Store(ctx, key, value)
 	})

@@ -7,7 +7,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-func (w *Writer) defers(ctx context.Context, keys ...string) bool {
+// deferInvalidation records an invalidation in the scope of ctx. It reports false if there is no open scope.
+func (w *Writer) deferInvalidation(ctx context.Context, keys ...string) bool {
 	return w.Defer != nil && w.Defer(ctx, keys...)
 }
 
