@@ -121,7 +121,9 @@ func (x *Index) prepareReal(location string) {
 	}
 }
 
-// OutdateOtherCopy outdates an item's other copy. Call it before a read returns a value or a not-found result from a location.
+// OutdateOtherCopy outdates an item's substitute copy if location is the real one, and otherwise its real copy. Call it
+// before a read returns a value or a not-found result from that location.
+//
 // A hit may skip the call unless InOutage is true, because a substitute copy is never a hit at the first look.
 func (x *Index) OutdateOtherCopy(location string) {
 	key := KeyOf(location)

@@ -142,6 +142,7 @@ func (c *Cache) newWriter(config Config) *write.Writer {
 		Codec:         p.Codec,
 		Expiry:        p.Expiry,
 		Redis:         n.Remote,
+		Repeats:       n.Remote.Repeats,
 		Leases:        &n.Remote.Leases,
 		Tombstones:    &n.Remote.Tombstones,
 		Work:          &n.Work,

@@ -20,7 +20,7 @@ import (
 // InvalidateTags gives each tag a new generation, so that no reader finds the items under the old one. The steps are:
 //
 //  1. CheckTags refuses an invalid tag. In a scope, deferTags records the tags for later.
-//  2. invalidateNames tells the index, which ends what it has derived from the old generations.
+//  2. invalidateNames tells the index, which outdates the copies that it has made during an outage.
 //  3. replaceGenerations writes a random value to each tag's Redis key, as SetMany does. Every node then evicts the old
 //     generation, as it would any item.
 //  4. If that write fails, the keys are deleted, and the next reader creates a new generation. Without Redis, or if ctx

@@ -38,8 +38,14 @@ func (t *Tagged) GetItem(
 	return answer
 }
 
-// read looks up the generations of the item's tags, and then the item. It returns L1's record after a hit, or else the
-// result of the full read path. A hit must not allocate.
+// read returns L1's record after a hit, or else the result of the full read path. A hit must not allocate. The steps:
+//
+//  1. LocateItem reads the generations of the item's tags, from L1 or else from Redis. While Redis is unavailable, a
+//     read with a loader gets a substitute location.
+//  2. The cache of the items reads that location, as Cache.Get reads a key.
+//  3. After an outage, L1 may hold the item at both locations. OutdateOtherCopy keeps later reads from going back to
+//     the older copy.
+//  4. If a generation was stale, so is the answer.
 func (t *Tagged) read(
 	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
 ) (hit *readthrough.Record, answer readthrough.Result) {

@@ -120,8 +120,8 @@ func (c *Cache) warnIfUnscoped(ctx context.Context) {
 	}
 }
 
-// warnIfUnscoped warns if an invalidation of Redis keys, or of a prefix of one cache's keys, lacks its scope. It cannot see
-// a cache that the client has not opened.
+// warnIfUnscoped warns if an invalidation of Redis keys, or of a prefix of one cache's keys, lacks its scope. It
+// cannot see a cache that the client has not opened.
 func (c *Client) warnIfUnscoped(ctx context.Context, keys ...string) {
 	if !lacksScope(ctx) {
 		return

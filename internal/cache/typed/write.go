@@ -10,7 +10,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// Set is write.Writer.Set, whose file has a write in call order.
+// Set is write.Writer.Set, which lists the steps of a write.
 func (c *Cache) Set(ctx context.Context, key string, value erased.Value, o write.Options) error {
 	return c.writes.Set(ctx, key, value, o)
 }

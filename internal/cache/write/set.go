@@ -88,7 +88,7 @@ func (w *Writer) ApplySet(ctx context.Context, key string, value erased.Value, o
 		if w.NoRedis || encoded.TTL == 0 {
 			return one(w.delete(ctx, full[0]))
 		}
-		return w.Redis.Overwrite(full, func() []error { return one(w.put(ctx, full[0], encoded.Setting)) })
+		return w.Repeats.Overwrite(full, func() []error { return one(w.put(ctx, full[0], encoded.Setting)) })
 	})
 }
 
@@ -123,7 +123,7 @@ func (w *Writer) chooseTTL(key string, entry expiry.Entry, override time.Duratio
 	return ttl
 }
 
-// evictAndAnnounce surrounds every write of a value. do gets the Redis keys, and returns their failures. So that this
+// evictAndAnnounce surrounds the commands of a write. do gets the Redis keys, and returns their failures. So that this
 // node reads its own write, the keys are evicted before do and again afterwards: see node.Node.Overwritten.
 func (w *Writer) evictAndAnnounce(ctx context.Context, keys []string, do func(full []string) []error) Result {
 	if !w.Node.Begin() {
@@ -195,7 +195,7 @@ func (w *Writer) setThrough(ctx context.Context, key string, value erased.Value,
 	}
 	stored := false
 	result := w.evictAndAnnounce(ctx, []string{key}, func(full []string) []error {
-		return w.Redis.Supersede(full, func() []error {
+		return w.Repeats.Supersede(full, func() []error {
 			var err error
 			stored, err = w.markAndStore(ctx, key, value, encoded)
 			return one(err)
@@ -250,7 +250,7 @@ func (w *Writer) storeUnder(
 	if err == nil && marker != "" {
 		replaced, redisErr := false, w.Tombstones.WriteLag(lasting, full)
 		if redisErr == nil {
-			replaced, redisErr = w.Redis.WriteThrough(full, encoded.Data, encoded.TTL, func() (bool, error) {
+			replaced, redisErr = w.Repeats.WriteThrough(full, encoded.Data, encoded.TTL, func() (bool, error) {
 				return w.Leases.Replace(lasting, full, marker, encoded.Data, encoded.TTL)
 			})
 		}

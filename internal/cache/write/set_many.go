@@ -69,9 +69,9 @@ func (w *Writer) ApplySetMany(
 		case w.NoRedis:
 			return nil
 		case w.SetInvalidates:
-			return w.Redis.WriteAndRemember(full, put)
+			return w.Repeats.WriteAndRemember(full, put)
 		}
-		return w.Redis.Overwrite(full, put)
+		return w.Repeats.Overwrite(full, put)
 	})
 }
 

@@ -3,6 +3,7 @@ package write
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
@@ -13,19 +14,20 @@ func (w *Writer) deferInvalidation(ctx context.Context, keys ...string) bool {
 }
 
 func (w *Writer) warnOfUncommitted(ctx context.Context) {
-	w.warnUncommitted.Do(func() {
-		w.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelWarn,
-			"nearcache: Store or Remove writes in its caller's transaction, so the cache changes before the commit: "+
-				"wrap the transaction in DeferInvalidations, or call Invalidate after the commit or rollback",
-			slog.String("cache", w.Keys.Cache))
-	})
+	w.warnOnce(ctx, &w.warned.uncommitted,
+		"nearcache: Store or Remove writes in its caller's transaction, so the cache changes before the commit: "+
+			"wrap the transaction in DeferInvalidations, or call Invalidate after the commit or rollback")
 }
 
 func (w *Writer) warnOfUpdateInTransaction(ctx context.Context) {
-	w.warnUpdate.Do(func() {
-		w.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelWarn,
-			"nearcache: Update in a transaction can lose an update, for example if the transaction lasts over 1 s: "+
-				"to rule that out, read the row with SELECT ... FOR UPDATE, write it, and call Invalidate",
-			slog.String("cache", w.Keys.Cache))
-	})
+	w.warnOnce(ctx, &w.warned.updateInTransaction,
+		"nearcache: Update in a transaction can lose an update, for example if the transaction lasts over 1 s: "+
+			"to rule that out, read the row with SELECT ... FOR UPDATE, write it, and call Invalidate")
+}
+
+// warnOnce logs a warning unless warned is set, and sets it.
+func (w *Writer) warnOnce(ctx context.Context, warned *atomic.Bool, message string) {
+	if warned.CompareAndSwap(false, true) {
+		w.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelWarn, message, slog.String("cache", w.Keys.Cache))
+	}
 }

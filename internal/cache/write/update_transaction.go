@@ -3,11 +3,9 @@ package write
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/deferral"
-	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // If Store writes in a transaction, the lock of its Update must last until that transaction has ended. Otherwise the
@@ -100,11 +98,8 @@ func (w *Writer) hold(lock fleetLock, handle *lockHandle, keeper deferral.Keeper
 // retry waits for a database connection, while the Updates that hold all connections wait for the lock. The cache sees
 // neither the rollback nor the pool, so only the program can avoid that.
 func (w *Writer) warnOfLapse() {
-	w.warnLapse.Do(func() {
-		w.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
-			"nearcache: DeferInvalidations has outlasted the lock of its Update, so another Update may count a value "+
-				"that is rolled back: put a retry loop around DeferInvalidations, not inside it, "+
-				"and end the call within 1 s of the Update",
-			slog.String("cache", w.Keys.Cache))
-	})
+	w.warnOnce(context.Background(), &w.warned.lapse,
+		"nearcache: DeferInvalidations has outlasted the lock of its Update, so another Update may count a value "+
+			"that is rolled back: put a retry loop around DeferInvalidations, not inside it, "+
+			"and end the call within 1 s of the Update")
 }

@@ -10,7 +10,7 @@ package write
 import (
 	"context"
 	"log/slog"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
@@ -28,7 +28,6 @@ import (
 
 // Redis is the part of l2.Store that a Writer uses.
 type Redis interface {
-	Repeats
 	Put(ctx context.Context, key string, data []byte, ttl time.Duration, late func(error)) error
 	PutMany(ctx context.Context, keys []string, values []l2.Setting) []error
 	AwaitLateWrites(ctx context.Context, keys ...string) []error
@@ -115,6 +114,7 @@ type Writer struct {
 	Codec      *valuecodec.Codec
 	Expiry     *expiry.Policy
 	Redis      Redis
+	Repeats    Repeats
 	Leases     Leases
 	Tombstones Tombstones
 	Node       Node
@@ -154,8 +154,6 @@ type Writer struct {
 
 	LoadTimeout, LeaseTTL, RemoteTimeout time.Duration
 
-	queues          updateQueues
-	warnUncommitted sync.Once
-	warnUpdate      sync.Once
-	warnLapse       sync.Once
+	queues updateQueues
+	warned struct{ uncommitted, updateInTransaction, lapse atomic.Bool }
 }
