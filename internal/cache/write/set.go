@@ -33,12 +33,13 @@ type Options struct {
 //  2. Encode checks the key, and makes the bytes and the TTL.
 //  3. evictAndAnnounce evicts the key on this node.
 //  4. Without Config.Store, put sends the value. If that fails, dropUnwritten deletes a reloadable item.
+//     Without Redis, or if Config.Entry says not to store the value, the key is deleted instead.
 //  5. With Config.Store, markAndStore puts a marker into the key instead. storeUnder calls Store, and replaces the
 //     marker with the value, or else deletes the key.
 //  6. evictAndAnnounce announces the key on the bus, and evicts it again. With tracking, Redis tells the other nodes.
 //  7. CallerError turns the Result into the error.
 //
-// Steps 4 and 5 run inside methods of Repeats, so that no repeat of an earlier invalidation erases the value.
+// A value is sent inside a method of Repeats, so that no repeat of an earlier invalidation erases it.
 func (w *Writer) Set(ctx context.Context, key string, value erased.Value, o Options) error {
 	ttl, err := w.checkCall(ctx, o, key)
 	if err != nil {
@@ -248,12 +249,7 @@ func (w *Writer) storeUnder(
 		encoded.TTL = min(encoded.TTL, w.LeaseTTL) // the transaction may roll back, so reload the item soon
 	}
 	if err == nil && marker != "" {
-		replaced, redisErr := false, w.Tombstones.WriteLag(lasting, full)
-		if redisErr == nil {
-			replaced, redisErr = w.Repeats.WriteThrough(full, encoded.Data, encoded.TTL, func() (bool, error) {
-				return w.Leases.Replace(lasting, full, marker, encoded.Data, encoded.TTL)
-			})
-		}
+		replaced, redisErr := w.replaceMarker(lasting, full, marker, encoded.Setting)
 		if replaced {
 			return true, nil
 		}
@@ -262,6 +258,16 @@ func (w *Writer) storeUnder(
 		}
 	}
 	return stored, errs.Join(err, w.delete(lasting, full))
+}
+
+// replaceMarker sends a value to Redis, and reports whether the key still held the marker.
+func (w *Writer) replaceMarker(ctx context.Context, full, marker string, setting l2.Setting) (bool, error) {
+	if err := w.Tombstones.WriteLag(ctx, full); err != nil {
+		return false, err
+	}
+	return w.Repeats.WriteThrough(full, setting.Data, setting.TTL, func() (bool, error) {
+		return w.Leases.Replace(ctx, full, marker, setting.Data, setting.TTL)
+	})
 }
 
 // untilDeadline returns a context that ignores the cancellation of ctx but keeps its deadline. After the deadline,
@@ -334,7 +340,7 @@ type Result struct {
 	// Rejection is why the call has changed nothing, such as an invalid key or a closed cache.
 	Rejection error
 
-	// Failures has an error or nil for each key of a write that has begun, and may have taken effect. It may be nil if
+	// Failures has an error or nil for each key of an accepted call, whose write may have taken effect. It may be nil if
 	// no key has failed.
 	Failures []error
 }
@@ -342,7 +348,7 @@ type Result struct {
 // Rejected returns the Result of a call that has changed nothing.
 func Rejected(err error) Result { return Result{Rejection: err} }
 
-// Failed returns the Result of a write of one key that has begun. If err is nil, that is a success.
+// Failed returns the Result of an accepted call with one key. If err is nil, that is a success.
 func Failed(err error) Result { return Result{Failures: one(err)} }
 
 // one returns the Failures of a write of one key.
