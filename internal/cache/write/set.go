@@ -340,8 +340,8 @@ type Result struct {
 	// Rejection is why the call has changed nothing, such as an invalid key or a closed cache.
 	Rejection error
 
-	// Failures has an error or nil for each key of an accepted call, whose write may have taken effect. It may be nil if
-	// no key has failed.
+	// Failures has an error or nil for each key of an accepted call, whose write may have taken effect. It may be nil
+	// if no key has failed.
 	Failures []error
 }
 
