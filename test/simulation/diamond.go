@@ -118,9 +118,10 @@ func checkComputedOnce(h *history) string {
 
 // cancelledWith returns 1 if a computation was cancelled as its outermost read gave up, and otherwise 0. Another
 // computation of that read may go on without a reader, and then needs the cancelled value again.
+// The error need not show the cancellation, because a batch may return the earlier failure of another key.
 func cancelledWith(earlier []*computation, outermost *call) int {
 	cancelled := lists.Filter(earlier, func(m *computation) bool {
-		return errors.Is(m.err, context.Canceled) && outermost.expired() && m.ended.at == outermost.ended.at
+		return m.err != nil && outermost.expired() && m.ended.at == outermost.ended.at
 	})
 	return min(len(cancelled), 1)
 }
