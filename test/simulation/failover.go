@@ -75,7 +75,10 @@ func (h *history) afterLosses(r *read, w *write) *write {
 		if !mayBeLost || r.ended.before(l.ended) {
 			continue
 		}
-		if !h.repeats(w, l) {
+		// A write with a nested loader invalidates the input, and then the item that is computed from it. A failover
+		// between the two repeats only the first: see "Failovers" in docs/design/limits.md.
+		computedItemIsSpared := h.nested && w.item.cache == 1 && l.ended.before(w.ended)
+		if computedItemIsSpared || !h.repeats(w, l) {
 			return nil
 		}
 		again, call := *w, *w.call
