@@ -3,6 +3,7 @@ package simulation
 import (
 	"slices"
 	"testing"
+	"time"
 )
 
 // An expectedFailure is a known fault of the library. Its signature must be narrow, so that it hides no other fault. Its scenario must show the fault
@@ -59,6 +60,38 @@ var expectedFailures = []expectedFailure{{
 	scenario: scenario{options: []string{"LoadPerCall", "StaleWhileRevalidate"}, steps: []step{
 		{do: getItem}, {after: 2200 * ms, do: getItem, noLoader: true}, {do: getItem}, {after: 300 * ms, do: get, key: 2},
 	}},
+}, {
+	name:       "a batch that joins the fetch of a read without a loader gets that key only after its own slow load",
+	guarantees: []string{"a loaded value is not withheld"},
+	signature: func(h *history, v violation) bool {
+		r := v.read
+		return r.keys > 0 && r.expired() && slices.ContainsFunc(h.items[r.item].reads, func(leader *read) bool {
+			fetches := leader.took() > 0 && leader.overlaps(r.began.at, r.began.at)
+			return leader.node == r.node && fetches && h.lacksLoader(leader.step) && !leader.noLoad
+		})
+	},
+	scenario: scenario{options: []string{"LoadPerCall"}, steps: []step{
+		{do: getItem, key: 12},
+		{do: getItem, node: 1, key: 13},
+		{after: 300 * ms, do: slowBatches, lasts: 3000 * ms},
+		{after: 10 * ms, do: getItem, node: 1, noLoader: true},
+		{after: 100 * time.Microsecond, do: getItem, node: 1},
+		{after: 100 * time.Microsecond, do: getMany, node: 1, keys: 12, deadline: 400 * ms},
+	}},
+}, {
+	name:       "without Redis, SoftTimeout cuts the fence of a nested read short, so it loads what L1 holds",
+	guarantees: []string{"one load per key"},
+	signature: func(h *history, _ violation) bool {
+		unexplained := func(p repetition) bool {
+			inner, fenceWait := p.second.caller, h.config.FailSafe.SoftTimeout/8
+			return p.overlaps() || inner == nil || !inner.ofLoader() || p.second.began.at != inner.began.at+fenceWait
+		}
+		return !h.redis && h.config.FailSafe.SoftTimeout > 0 && !slices.ContainsFunc(h.needlessLoads(), unexplained)
+	},
+	scenario: scenario{
+		options: []string{"RequireBus without Redis", "recursive loader", "latency 2ms", "MaxStaleness 400ms", "SoftTimeout"},
+		steps:   []step{{do: getItem, node: 1, key: 1}, {after: 101 * ms, do: getItem, node: 1, key: 1}},
+	},
 }}
 
 var nestedReadOfAQueuedKey = scenario{
