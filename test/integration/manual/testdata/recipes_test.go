@@ -262,7 +262,7 @@ func TestTenantsLoadByTypedKeys(t *testing.T) {
 	}
 }
 
-// docs/binlog.md says so for the rows that a cascade deletes.
+// docs/howto/binlog.md says so for the rows that a cascade deletes.
 func TestRedisKeyOfATagInvalidatesItsItems(t *testing.T) {
 	client = newTestClient(t)
 	var pages source[[]Order]
