@@ -11,16 +11,12 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-// Rights reads the table of docs/operations.md: what a user needs, and what it may do without. What is for clusters is left out.
+// Rights reads the first table of docs/acl.md: what a user needs, and what it may do without. What is for clusters is left out.
 func Rights(t *testing.T) (needed, optional []string) {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/operations.md")
+	page, err := os.ReadFile("../../../docs/acl.md")
 	Check(t, err)
-	_, section, ok := strings.Cut(string(page), "\n## ACL permissions\n")
-	if !ok {
-		t.Fatal("docs/operations.md has no section \"ACL permissions\"")
-	}
-	section, _, _ = strings.Cut(section, "\n## ")
+	section, _, _ := strings.Cut(string(page), "\n## ")
 	for line := range strings.Lines(section) {
 		if !strings.HasPrefix(line, "| `") || strings.Contains(line, "cluster") {
 			continue

@@ -206,7 +206,7 @@ func textBlock(t *testing.T, page, section string) string {
 	t.Helper()
 	content, err := os.ReadFile(root + "/docs/" + page)
 	Check(t, err)
-	_, block, _ := strings.Cut(string(content), "\n## "+section+"\n")
+	_, block, _ := strings.Cut(string(content), "# "+section+"\n")
 	_, block, found := strings.Cut(block, "```text\n")
 	if !found {
 		t.Fatalf("%s has no text block under %q", page, section)
@@ -218,7 +218,7 @@ func textBlock(t *testing.T, page, section string) string {
 // redis-cli executes each line of its input, so a command that the page wraps would create a user with too few permissions.
 func TestTheManualsACLCommandCanBePasted(t *testing.T) {
 	t.Parallel()
-	command := textBlock(t, "operations.md", "ACL permissions")
+	command := textBlock(t, "acl.md", "ACL permissions")
 	program, err := exec.LookPath("redis-cli")
 	if err != nil {
 		program = "valkey-cli"
@@ -249,7 +249,7 @@ func TestTheManualsACLSufficesForAReloader(t *testing.T) {
 	t.Parallel()
 	additions := textBlock(t, "messages.md", "ACL permissions")
 	server := redistest.Start(t, redistest.Config{})
-	server.Do(t, strings.Fields(textBlock(t, "operations.md", "ACL permissions")+" "+additions)...)
+	server.Do(t, strings.Fields(textBlock(t, "acl.md", "ACL permissions")+" "+additions)...)
 	redis := OptionsFor(server).Redis
 	redis.Username, redis.Password = "node", "password"
 	transport, err := broadcast.NewRedisPubSub(broadcast.RedisOptions{Client: redis})
@@ -270,7 +270,7 @@ func TestTheManualsACLSufficesForAReloader(t *testing.T) {
 // The user of the manual's command loses +client|tracking, and gets the additions for RequireBus on Redis Streams.
 func TestTheManualsACLSufficesForRequireBus(t *testing.T) {
 	t.Parallel()
-	usual := strings.NewReplacer("~user:*", "~"+Prefix+"*", "+client|tracking ", "").Replace(textBlock(t, "operations.md", "ACL permissions"))
+	usual := strings.NewReplacer("~user:*", "~"+Prefix+"*", "+client|tracking ", "").Replace(textBlock(t, "acl.md", "ACL permissions"))
 	command := strings.Fields(usual + textBlock(t, "transports.md", "The bound on a bus"))
 	for name, start := range map[string]func(*testing.T) *redistest.Server{
 		"one server": func(t *testing.T) *redistest.Server { return redistest.Start(t, redistest.Config{}) },

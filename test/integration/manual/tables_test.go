@@ -18,7 +18,7 @@ func TestMetricTables(t *testing.T) {
 			recorded = append(recorded, matches(`(?:[cC]ounter|[gG]auge|[hH]istogram)\("([a-z._]+)"`, read(t, name))...)
 		}
 	}
-	sameNames(t, "docs/observability.md", entries(section(t, "docs/observability.md", "Metrics")), recorded)
+	sameNames(t, "docs/metrics.md", entries(read(t, "docs/metrics.md")), recorded)
 }
 
 func TestErrorTable(t *testing.T) {
