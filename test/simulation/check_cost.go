@@ -15,7 +15,7 @@ const (
 	maxLoadsAwaited = 3
 	// refreshDelay is how soon after a read of a due item its refresh must start.
 	refreshDelay = 100 * ms
-	// parallelRefreshes is how many refreshes of a cache run at a time: see docs/refreshes.md#refreshes.
+	// parallelRefreshes is how many refreshes of a cache run at a time: see docs/expiry.md#refreshes.
 	parallelRefreshes = 16
 )
 

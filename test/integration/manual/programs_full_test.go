@@ -71,8 +71,8 @@ func programsOf(page, text string) (programs []program) {
 // snippetPages has, for each file in testdata, the pages whose Go blocks are compiled with that file.
 var snippetPages = map[string][]string{
 	"guide": {
-		"guide", "batches", "derived", "lists", "loaders", "messages", "mirrors", "operations", "reads",
-		"refreshes", "removing", "ttls", "values", "write-through", "writes",
+		"guide", "derived", "expiry", "lists", "loaders", "messages", "mirrors", "operations", "reads",
+		"removing", "values", "write-through", "writes",
 		"howto/binlog", "howto/hot-keys", "howto/secrets", "howto/serverless", "howto/transactions",
 	},
 	"adopting": {"adopting", "drop-in", "modes", "transports"},

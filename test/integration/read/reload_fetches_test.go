@@ -10,7 +10,7 @@ import (
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-// docs/design/reload.md explains these numbers. Each fetch sends one PTTL, and nothing else does.
+// docs/design/costs.md#fetches explains these numbers. Each fetch sends one PTTL, and nothing else does.
 func TestFetchesOfAReloadOnThreeNodes(t *testing.T) {
 	t.Parallel()
 	const queryTime = 10 * roundTripTime

@@ -81,7 +81,7 @@ func TestNewAcceptsAllSettingsTogether(t *testing.T) {
 }
 
 func TestBatchOfMissingUsersIsCached(t *testing.T) {
-	configure(t, "batches", "ttls")
+	configure(t, "loaders", "expiry")
 	if config.LoadMany == nil {
 		t.Fatal("the page has not set LoadMany")
 	}

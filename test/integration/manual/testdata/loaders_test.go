@@ -15,7 +15,7 @@ import (
 )
 
 func TestTypedKeys(t *testing.T) {
-	configure(t, "batches")
+	configure(t, "loaders")
 	client = newTestClient(t)
 	typed := must(newTypedUsers(func(_ context.Context, id UserID) (User, error) { return User{Name: id.Tenant}, nil }))
 	key := UserID{"acme", 42}
