@@ -45,30 +45,15 @@ type rateProcess = process[rateTurn, rateResult]
 
 // serviceAtFixedRate measures what the service of docs/guide.md pays for requests that arrive at a given rate.
 func serviceAtFixedRate(_ context.Context, _ *redistest.Server, rounds int) (r report, err error) {
-	if *cellsFlag != "" || *baselineFlag != "" {
-		return r, errors.New("this suite runs all contenders of this build: leave out -cells and -baseline")
-	}
-	if *profilesFlag != "" {
-		if err := os.MkdirAll(*profilesFlag, 0o755); err != nil {
-			return r, err
-		}
-	}
-	program, err := os.Executable()
+	field, err := startRateField(rateContenders, func(id string) string { return rateVariable + "=" + id })
 	if err != nil {
 		return r, err
 	}
-	processes := make([]*rateProcess, len(rateContenders))
-	for i, c := range rateContenders {
-		processes[i], err = startProcess[rateTurn, rateResult](program, rateVariable+"="+c.id)
-		if err != nil {
-			return r, err
-		}
-		defer processes[i].stop()
-	}
-	turns := (rounds + 2) / 3
+	defer field.stop()
+	turns := rateTurnsFor(rounds)
 	r.intro = rateIntro(turns)
 	for _, s := range rateScenarios {
-		results, err := s.run(processes, turns)
+		results, err := field.takeTurns(rateSuite, float64(s), turns)
 		if err != nil {
 			return r, err
 		}
@@ -77,19 +62,61 @@ func serviceAtFixedRate(_ context.Context, _ *redistest.Server, rounds int) (r r
 	return r, nil
 }
 
-// run lets the contenders take turns with the same requests, and returns the results of each.
-func (s rateScenario) run(processes []*rateProcess, turns int) ([]rateResults, error) {
-	results := make([]rateResults, len(processes))
+// rateTurnsFor returns the number of turns that count.
+func rateTurnsFor(rounds int) int { return (rounds + 2) / 3 }
+
+// A rateField is some contenders and their processes.
+type rateField struct {
+	contenders []rateContender
+	processes  []*rateProcess
+}
+
+// startRateField starts the process of each contender, with the environment variable for its id.
+func startRateField(contenders []rateContender, variable func(id string) string) (*rateField, error) {
+	if *cellsFlag != "" || *baselineFlag != "" {
+		return nil, errors.New("this suite runs all contenders of this build: leave out -cells and -baseline")
+	}
+	if *profilesFlag != "" {
+		if err := os.MkdirAll(*profilesFlag, 0o755); err != nil {
+			return nil, err
+		}
+	}
+	program, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	f := &rateField{contenders: contenders}
+	for _, c := range contenders {
+		p, err := startProcess[rateTurn, rateResult](program, variable(c.id))
+		if err != nil {
+			f.stop()
+			return nil, err
+		}
+		f.processes = append(f.processes, p)
+	}
+	return f, nil
+}
+
+func (f *rateField) stop() {
+	for _, p := range f.processes {
+		p.stop()
+	}
+}
+
+// takeTurns lets the contenders take turns with the same requests, and returns the results of each. The seeds are 0 to
+// turns, and the turn with seed 0 does not count. The label is part of each profile's name.
+func (f *rateField) takeTurns(label string, writes float64, turns int) ([]rateResults, error) {
+	results := make([]rateResults, len(f.processes))
 	for round := range 1 + turns {
 		prepares := round == 0
-		for _, i := range turnOrder(len(processes), round) {
-			c := rateContenders[i]
-			turn := rateTurn{Seed: uint64(round), Period: c.period, Writes: float64(s)}
-			turn.Profile = shopCell{label: c.id}.profile(fmt.Sprint("rate_", turn.Writes), round)
+		for _, i := range turnOrder(len(f.processes), round) {
+			c := f.contenders[i]
+			turn := rateTurn{Seed: uint64(round), Period: c.period, Writes: writes}
+			turn.Profile = shopCell{label: c.id}.profile(fmt.Sprint(label, "_", writes), round)
 			if prepares {
 				turn.Period = briefPeriod
 			}
-			result, err := processes[i].round(turn)
+			result, err := f.processes[i].round(turn)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", c.name, err)
 			}

@@ -24,7 +24,12 @@ type plannedRequest struct {
 	write, sampled bool
 }
 
-// A rateTurn is a period of requests at fixedRate.
+func (r plannedRequest) isSampled() bool { return r.sampled }
+
+// A tracedRequest is a request of any plan. It knows whether its trace is sampled.
+type tracedRequest interface{ isSampled() bool }
+
+// A rateTurn is a period of requests at a fixed rate.
 type rateTurn struct {
 	Seed    uint64 // the same seed gives the same requests
 	Period  time.Duration
@@ -32,7 +37,7 @@ type rateTurn struct {
 	Profile string  // the file for a CPU profile, or ""
 }
 
-// plan draws the turn's requests. The numbers of writes and of sampled traces are exact, so that turns differ less.
+// plan draws the turn's requests at fixedRate.
 func (t rateTurn) plan(requests []shopRequest) []plannedRequest {
 	random := rand.New(rand.NewPCG(t.Seed, 0))
 	plan := make([]plannedRequest, fixedRate*t.Period/time.Second)
@@ -40,18 +45,22 @@ func (t rateTurn) plan(requests []shopRequest) []plannedRequest {
 		plan[i].shopRequest = &requests[random.IntN(len(requests))]
 		plan[i].node = i % serviceNodes
 	}
-	pick := func(share float64) []int { return random.Perm(len(plan))[:int(share*float64(len(plan)))] }
-	for _, i := range pick(t.Writes) {
+	for _, i := range pickShare(random, len(plan), t.Writes) {
 		plan[i].write = true
 	}
-	for _, i := range pick(sampledShare) {
+	for _, i := range pickShare(random, len(plan), sampledShare) {
 		plan[i].sampled = true
 	}
 	return plan
 }
 
+// pickShare draws a share of the indexes below n. Their number is exact, so that turns differ less.
+func pickShare(random *rand.Rand, n int, share float64) []int {
+	return random.Perm(n)[:int(share*float64(n))]
+}
+
 // A rateHandler answers one request.
-type rateHandler func(context.Context, plannedRequest) error
+type rateHandler[R tracedRequest] func(context.Context, R) error
 
 // answers are the outcomes of a plan's requests, in its order.
 type answers struct {
@@ -61,12 +70,12 @@ type answers struct {
 
 // generate sends the requests of a plan. A request's deadline and latency count from its planned start. So a stall
 // also counts against the requests that it has kept from starting.
-func generate(plan []plannedRequest, p pace, handle rateHandler) answers {
+func generate[R tracedRequest](plan []R, p pace, handle rateHandler[R]) answers {
 	a := answers{make(measure.Samples, len(plan)), make([]error, len(plan))}
 	sampled, unsampled := afterMiddleware(), handlerContext(0)
 	p.send(len(plan), func(i int, due time.Time) {
 		parent := unsampled
-		if plan[i].sampled {
+		if plan[i].isSampled() {
 			parent = sampled
 		}
 		ctx, cancel := context.WithDeadline(parent, due.Add(requestTimeout))

@@ -30,7 +30,7 @@ func numbered(n int) []plannedRequest {
 func evenly(period time.Duration) pace { return pace{period, 1, time.Sleep} }
 
 // oneAtATime returns a handler that queues its requests.
-func oneAtATime(work func(position int) time.Duration) rateHandler {
+func oneAtATime(work func(position int) time.Duration) rateHandler[plannedRequest] {
 	busy := make(chan struct{}, 1)
 	return func(_ context.Context, r plannedRequest) error {
 		busy <- struct{}{}

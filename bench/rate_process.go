@@ -30,7 +30,7 @@ type rateResult struct {
 func serveRate(ctx context.Context, id string) error {
 	if id == generatorID {
 		return serveRounds(func(turn rateTurn) (rateResult, error) {
-			return turn.run(id, make([]shopRequest, 1), handleNothing)
+			return runPlan(id, turn, turn.plan(make([]shopRequest, 1)), handleNothing)
 		})
 	}
 	s, err := openShop(ctx, id)
@@ -38,7 +38,7 @@ func serveRate(ctx context.Context, id string) error {
 		return err
 	}
 	defer s.close()
-	s.sampler = sdktrace.ParentBased(sdktrace.TraceIDRatioBased(sampledShare))
+	s.sampler = rateSampler()
 	observer, err := bare(s.server)
 	if err != nil {
 		return err
@@ -47,24 +47,37 @@ func serveRate(ctx context.Context, id string) error {
 	return serveRounds(func(turn rateTurn) (rateResult, error) { return s.rateRound(ctx, turn, observer) })
 }
 
-// rateRound runs a turn, and adds its cost to Redis and to the database. The first round starts the nodes.
+func rateSampler() sdktrace.Sampler {
+	return sdktrace.ParentBased(sdktrace.TraceIDRatioBased(sampledShare))
+}
+
+// rateRound runs a turn. The first round starts the nodes.
 func (s *shop) rateRound(ctx context.Context, turn rateTurn, observer rueidis.Client) (rateResult, error) {
 	if s.nodes == nil {
 		if err := s.startWarm(ctx); err != nil {
 			return rateResult{}, err
 		}
 	}
+	return s.withBackends(ctx, observer, func() (rateResult, error) {
+		return runPlan(s.library.id, turn, turn.plan(s.requests), s.handle)
+	})
+}
+
+// withBackends calls run, and adds the cost to Redis and to the database to its result.
+func (s *shop) withBackends(
+	ctx context.Context, observer rueidis.Client, run func() (rateResult, error),
+) (rateResult, error) {
 	s.db.queries.Store(0)
 	before, beforeErr := processorTime(ctx, observer)
-	r, err := turn.run(s.library.id, s.requests, s.handle)
+	r, err := run()
 	after, afterErr := processorTime(ctx, observer)
 	r.RedisCPU = after - before
 	r.Queries = float64(s.db.queries.Load())
 	return r, errors.Join(beforeErr, err, afterErr)
 }
 
-// run sends the turn's requests, and measures this process. It prints the first failure under the contender's id.
-func (t rateTurn) run(id string, requests []shopRequest, handle rateHandler) (rateResult, error) {
+// runPlan sends a turn's requests, and measures this process. It prints the first failure under the contender's id.
+func runPlan[R tracedRequest](id string, t rateTurn, plan []R, handle rateHandler[R]) (rateResult, error) {
 	stopProfile, err := profileCPU(t.Profile)
 	if err != nil {
 		return rateResult{}, err
@@ -74,7 +87,6 @@ func (t rateTurn) run(id string, requests []shopRequest, handle rateHandler) (ra
 	if err != nil {
 		return rateResult{}, err
 	}
-	plan := t.plan(requests)
 	// Waking an idle process costs more than a hit, so the nodes share each wake-up.
 	arrivals := pace{period: t.Period, burst: serviceNodes, sleep: timer.sleep}
 

@@ -32,8 +32,10 @@ var rateColumns = []rateColumn{
 	{"queries/1,000 requests", 0, func(r rateResult) float64 { return 1000 * r.Queries / r.Requests }},
 }
 
-func rateTitles() []string {
-	return lists.Map(rateColumns, func(c rateColumn) string { return c.title })
+func rateTitles() []string { return titlesOf(rateColumns) }
+
+func titlesOf(columns []rateColumn) []string {
+	return lists.Map(columns, func(c rateColumn) string { return c.title })
 }
 
 func (r rateResult) serviceMicros() float64 { return micros(r.ServiceCPU) / r.Requests }
@@ -70,27 +72,40 @@ func (all rateResults) shortfall() string {
 	return strings.Join(faults, "; ")
 }
 
-// addTo adds the scenario's table, the ratios of CPU time, and a failed requirement for each shortfall.
-func (s rateScenario) addTo(r *report, results []rateResults) {
-	t := table{slices.Concat([]string{s.String()}, rateTitles(), []string{shortfallColumn})}
-	own := lists.Map(results[0], rateResult.serviceMicros)
-	for i, c := range rateContenders {
+// requireNoShortfall adds a failed requirement if the turns have a shortfall.
+func (all rateResults) requireNoShortfall(r *report, what string) {
+	if shortfall := all.shortfall(); shortfall != noShortfall {
+		r.rows = append(r.rows, row{what: what, figure: shortfall})
+		r.rows = append(r.rows, required("no shortfall", false))
+	}
+}
+
+// cpuAgainst divides the service's CPU time in each turn by that of another contender.
+func (all rateResults) cpuAgainst(other rateResults) spread {
+	return pairedSpread(lists.Map(all, rateResult.serviceMicros), lists.Map(other, rateResult.serviceMicros))
+}
+
+// rateTable has a row for each contender, with the columns and the shortfall.
+func rateTable(name string, contenders []rateContender, columns []rateColumn, results []rateResults) table {
+	t := table{slices.Concat([]string{name}, titlesOf(columns), []string{shortfallColumn})}
+	for i, c := range contenders {
 		cells := []string{c.name}
-		for _, column := range rateColumns {
+		for _, column := range columns {
 			cells = append(cells, spreadOf(lists.Map(results[i], column.of)).asNumber(column.decimals))
 		}
-		shortfall := results[i].shortfall()
-		t = append(t, append(cells, shortfall))
-
-		if i > 0 && c.id != generatorID {
-			against := pairedSpread(lists.Map(results[i], rateResult.serviceMicros), own)
-			what := fmt.Sprintf("service's CPU with %s, against nearcache, %v", c.name, s)
-			r.rows = append(r.rows, row{what: what, figure: against.asRatio()})
-		}
-		if shortfall != noShortfall {
-			r.rows = append(r.rows, row{what: fmt.Sprintf("%s, %v", c.name, s), figure: shortfall})
-			r.rows = append(r.rows, required("no shortfall", false))
-		}
+		t = append(t, append(cells, results[i].shortfall()))
 	}
-	r.details = append(r.details, t)
+	return t
+}
+
+// addTo adds the scenario's table, the ratios of CPU time, and a failed requirement for each shortfall.
+func (s rateScenario) addTo(r *report, results []rateResults) {
+	for i, c := range rateContenders {
+		if i > 0 && c.id != generatorID {
+			what := fmt.Sprintf("service's CPU with %s, against nearcache, %v", c.name, s)
+			r.rows = append(r.rows, row{what: what, figure: results[i].cpuAgainst(results[0]).asRatio()})
+		}
+		results[i].requireNoShortfall(r, fmt.Sprintf("%s, %v", c.name, s))
+	}
+	r.details = append(r.details, rateTable(s.String(), rateContenders, rateColumns, results))
 }
