@@ -73,7 +73,10 @@ func newShopOrders(customer string, n int) []shopOrder {
 }
 
 // A shopDatabase takes queryTime for each query, however many rows it returns.
-type shopDatabase struct{ queries atomic.Int64 }
+type shopDatabase struct {
+	newUser func(id string) shopUser
+	queries atomic.Int64
+}
 
 func (db *shopDatabase) query() {
 	db.queries.Add(1)
@@ -82,14 +85,14 @@ func (db *shopDatabase) query() {
 
 func (db *shopDatabase) user(_ context.Context, id string) (shopUser, error) {
 	db.query()
-	return newShopUser(id), nil
+	return db.newUser(id), nil
 }
 
 func (db *shopDatabase) users(_ context.Context, ids []string) (map[string]shopUser, error) {
 	db.query()
 	users := make(map[string]shopUser, len(ids))
 	for _, id := range ids {
-		users[id] = newShopUser(id)
+		users[id] = db.newUser(id)
 	}
 	return users, nil
 }

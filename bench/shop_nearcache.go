@@ -27,6 +27,7 @@ func openNearShop(ctx context.Context, s *shop) (shopNode, error) {
 	client, err := nearcache.Open(ctx, nearcache.Options{
 		Redis:          s.redis(),
 		Prefixes:       []string{userPrefix, ordersPrefix},
+		MaxBytes:       s.nearBytes,
 		TracerProvider: tracers,
 		MeterProvider:  sdkmetric.NewMeterProvider(sdkmetric.WithReader(sdkmetric.NewManualReader())),
 	})

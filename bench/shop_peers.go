@@ -46,7 +46,7 @@ func (p *peerShop) load(_ context.Context, keys ...string) ([]string, error) {
 	for i, key := range keys {
 		var value any
 		if id, isUser := strings.CutPrefix(key, userPrefix); isUser {
-			value = newShopUser(id)
+			value = p.db.newUser(id)
 		} else {
 			value = newShopPage(strings.TrimPrefix(key, ordersPrefix))
 		}
@@ -125,7 +125,7 @@ type asideCache struct{ rueidisaside.CacheAsideClient }
 
 func openAsideShop(_ context.Context, s *shop) (shopNode, error) {
 	client, err := rueidisaside.NewClient(rueidisaside.ClientOption{
-		ClientOption: s.redis(), UseLuaLock: !s.server.Version().AtLeast(7, 0),
+		ClientBuilder: s.asideBuilder, ClientOption: s.redis(), UseLuaLock: !s.server.Version().AtLeast(7, 0),
 	})
 	if err != nil {
 		return nil, err

@@ -45,6 +45,9 @@ type shop struct {
 	db      shopDatabase
 	sampler sdktrace.Sampler // of nearcache's traces; nil is the SDK's default
 
+	nearBytes    int64                                              // nearcache's MaxBytes; 0 is the default
+	asideBuilder func(rueidis.ClientOption) (rueidis.Client, error) // of rueidisaside's client; nil is the default
+
 	nodes    []shopNode
 	requests []shopRequest // of the steady rounds
 
@@ -108,6 +111,7 @@ func openShop(ctx context.Context, id string) (*shop, error) {
 		return nil, err
 	}
 	s := &shop{library: shopLibraries[i], server: server}
+	s.db.newUser = newShopUser
 	s.network.delay.Store(int64(shopRoundTrip))
 	return s, nil
 }
