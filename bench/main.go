@@ -42,6 +42,7 @@ func figures(measure measurement[[]row]) measurement[report] {
 
 var suites = []suite{
 	{rateSuite, serviceAtFixedRate},
+	{tailSuite, longTail},
 	{"writes", structWrites},
 	{"strings", stringWrites},
 	{"service", guideService},
@@ -91,6 +92,8 @@ func main() {
 		err = serveFleet(ctx, cell)
 	case os.Getenv(rateVariable) != "":
 		err = serveRate(ctx, os.Getenv(rateVariable))
+	case os.Getenv(tailVariable) != "":
+		err = serveTail(ctx, os.Getenv(tailVariable))
 	case os.Getenv(busVariable) != "":
 		err = serveBus(ctx)
 	case os.Getenv(writesVariable) != "" || os.Getenv(readsVariable) != "" || os.Getenv(shopVariable) != "":

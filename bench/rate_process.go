@@ -24,6 +24,8 @@ type rateResult struct {
 	ServiceCPU, RedisCPU        time.Duration
 	P50, P99                    time.Duration
 	KeptRate                    bool
+
+	Commands, LocalMisses float64 // only of the suite tail
 }
 
 // serveRate runs the turns of one contender.

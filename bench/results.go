@@ -19,7 +19,7 @@ Client and server share one machine. × is a ratio of times unless the row says 
 A *floor* is the measured minimum cost of any client-side cache.
 *go-redis/cache* is a separate library, not the cache that is built into go-redis.
 
-The suite [rate](#rate) shows what a service pays for requests that arrive at a given rate.
+The suite [rate](#rate) shows what a service pays for requests that arrive at a given rate. All its items fit into L1, unlike those of the suite [tail](#tail).
 The suites writes and strings, and the steady part of service, run a *closed loop*: each worker sends its next request when the last has ended, and its handler does nothing.
 A closed loop's rate is the number of workers divided by their mean latency, which for a near cache is mostly the wait for reloads. A faster cache also gets more writes.
 

@@ -62,11 +62,23 @@ type hitCounter struct {
 
 func (c *hitCounter) DoCache(ctx context.Context, command rueidis.Cacheable, ttl time.Duration) rueidis.RedisResult {
 	result := c.Client.DoCache(ctx, command, ttl)
+	c.count(result)
+	return result
+}
+
+func (c *hitCounter) DoMultiCache(ctx context.Context, commands ...rueidis.CacheableTTL) []rueidis.RedisResult {
+	results := c.Client.DoMultiCache(ctx, commands...)
+	for _, result := range results {
+		c.count(result)
+	}
+	return results
+}
+
+func (c *hitCounter) count(result rueidis.RedisResult) {
 	value, _ := result.ToString()
 	if result.IsCacheHit() && value != "" && !strings.HasPrefix(value, rueidisaside.PlaceholderPrefix) {
 		c.hits.Add(1)
 	}
-	return result
 }
 
 // openGoRedis is plain cache-aside on go-redis with its own client-side cache. It takes no lease.

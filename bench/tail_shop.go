@@ -1,0 +1,55 @@
+package main
+
+import (
+	"context"
+
+	"github.com/redis/rueidis"
+)
+
+// asideEntryBytes is what rueidis charges for a user: its bookkeeping, the value, and twice the key and the command.
+const asideEntryBytes = 376 + tailValueBytes + 2*(len(userPrefix)+tailIDBytes+len("GET"))
+
+// A tailShop is a shop with the users and the local budgets of the suite tail.
+type tailShop struct {
+	*shop
+	scenario     tailScenario
+	asideClients []*hitCounter
+}
+
+func openTailShop(ctx context.Context, id string, scenario tailScenario) (*tailShop, error) {
+	s, err := openShop(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	t := &tailShop{shop: s, scenario: scenario}
+	s.sampler = rateSampler()
+	s.db.newUser = newTailUser
+	s.asideBuilder = t.newAsideClient
+	return t, nil
+}
+
+// newAsideClient opens only one connection, because rueidis has a cache and a budget for each.
+func (t *tailShop) newAsideClient(option rueidis.ClientOption) (rueidis.Client, error) {
+	option.PipelineMultiplex = -1
+	option.CacheSizeEachConn = tailHotKeys * asideEntryBytes
+	client, err := rueidis.NewClient(option)
+	if err != nil {
+		return nil, err
+	}
+	counter := &hitCounter{Client: client}
+	t.asideClients = append(t.asideClients, counter)
+	return counter, nil
+}
+
+// localHits counts the keys that the local caches have served.
+func (t *tailShop) localHits() (hits uint64) {
+	for _, client := range t.asideClients {
+		hits += client.hits.Load()
+	}
+	for _, node := range t.nodes {
+		if near, isNear := node.(*nearShop); isNear {
+			hits += near.client.Stats().Caches[near.userCache.Name()].LocalHits
+		}
+	}
+	return hits
+}
