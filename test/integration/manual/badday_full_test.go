@@ -15,7 +15,8 @@ func TestBadDays(t *testing.T) {
 
 // scripts/test-full leaves this test to the nightly run, because of its name.
 func TestBadDaysOnDatabases(t *testing.T) {
-	testBadDays(t, "sql_test.go", "runDaysWithPool", onDatabases, declaration(t, "docs/lists.md", "func newOrders("))
+	testBadDays(t, "sql_test.go", "runDaysWithPool", onDatabases,
+		declaration(t, "docs/lists.md", "func newOrders("), declaration(t, "docs/guide.md", "func serveUser("))
 }
 
 // testBadDays appends the writing blocks for some sources to a file in testdata/badday, and runs their recipes.
@@ -23,7 +24,8 @@ func TestBadDaysOnDatabases(t *testing.T) {
 func testBadDays(t *testing.T, file, runner string, sources []string, more ...string) {
 	const folder = "test/integration/manual/testdata/badday/"
 	parts := append([]string{read(t, folder+file)}, more...)
-	recipes := make(map[string]string) // for each source, the elements of a map literal
+	// For each source, recipes has the elements of a map literal. examples/recipes has the code of "reloading".
+	recipes := map[string]string{"folder": `"reloading": reloading, `}
 	for _, block := range writingBlocks {
 		if !slices.ContainsFunc(block.sources, func(source string) bool { return slices.Contains(sources, source) }) {
 			continue

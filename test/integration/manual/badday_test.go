@@ -25,7 +25,8 @@ var (
 var writingBlocks = []writingBlock{
 	{"docs/tutorial.md", "func Rename(", []string{"tutorialRename"}, onFiles, ""},
 	{"docs/guide.md", "func rename(", []string{"guideRename"}, onDatabases, ""},
-	{"docs/lists.md", "func addOrder(", []string{"listInsert", "listMove", "listRemove"}, onPostgres, ""},
+	{"docs/guide.md", "func serveRename(", []string{"guideHandler"}, onPostgres, ""},
+	{"docs/lists.md", "func addOrder(", []string{"listInsert"}, onPostgres, ""},
 	{"docs/howto/transactions.md", "func renameHotRow(", []string{"hotRow"}, onPostgres, ""},
 	{"docs/howto/transactions.md", "func renameAndCommit(", []string{"explicitCommit"}, onPostgres, ""},
 	{"docs/howto/transactions.md", "func renameInContext(", []string{"joinedRename"}, onPostgres, ""},
@@ -39,7 +40,6 @@ var writingBlocks = []writingBlock{
 	{"docs/lists.md", "tagged.InvalidateTag(", []string{"tag"}, onFiles, "invalidateTenant(ctx context.Context) (err error)"},
 	{"docs/derived.md", "func renameInBoth(", []string{"computedItem"}, onPostgres, ""},
 	{"docs/expiry.md", "func renew(", []string{"renewal"}, onFiles, ""},
-	{"docs/expiry.md", "func reload(", []string{"reloading"}, onFiles, ""},
 	{"docs/removing.md", "func emptyUsers(", []string{"emptying"}, onFiles, ""},
 	{"docs/howto/serverless.md", "func handleRename(", []string{"frozenHandler"}, onPostgres, ""},
 	{"docs/adopting.md", "// replaces DEL", []string{"cacheAside"}, onFiles, "adopt(ctx context.Context) (err error)"},

@@ -71,11 +71,11 @@ func programsOf(page, text string) (programs []program) {
 // snippetPages has, for each file in testdata, the pages whose Go blocks are compiled with that file.
 var snippetPages = map[string][]string{
 	"guide": {
-		"guide", "derived", "expiry", "lists", "loaders", "messages", "mirrors", "operations", "reads",
-		"removing", "values", "write-through", "writes",
+		"guide", "derived", "expiry", "keys", "lists", "loaders", "messages", "mirrors", "observability",
+		"operations", "reads", "removing", "values", "write-through", "writes", "design/loaders",
 		"howto/binlog", "howto/hot-keys", "howto/secrets", "howto/serverless", "howto/transactions",
 	},
-	"adopting": {"adopting", "drop-in", "modes", "transports"},
+	"adopting": {"adopting", "drop-in", "modes", "transports", "design/drop-in"},
 }
 
 // snippetSource appends the Go blocks of some pages to their file in testdata, which declares the names that they use.
@@ -87,6 +87,7 @@ func snippetSource(t *testing.T, name string) string {
 	for _, page := range snippetPages[name] {
 		for _, code := range matches("(?s)```go\n(.*?)```", read(t, "docs/"+page+".md")) {
 			switch {
+			case isTest(code): // TestGuideAlone runs it
 			case strings.HasPrefix(code, "import ("):
 				imports, declarations, _ := strings.Cut(code, "\n)\n")
 				parts[0] = withImports(parts[0], imports+"\n)\n")
@@ -103,6 +104,8 @@ func snippetSource(t *testing.T, name string) string {
 	}
 	return strings.Join(parts, "\n")
 }
+
+func isTest(code string) bool { return strings.Contains(code, "\nfunc Test") }
 
 // withImports adds an import declaration to a file of package main.
 func withImports(source, imports string) string {

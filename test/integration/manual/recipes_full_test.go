@@ -15,6 +15,24 @@ func TestGuide(t *testing.T) {
 		"messages_test.go", "recipes_test.go", "stalls_test.go", "values_test.go")
 }
 
+// The guide's blocks form a whole service, without the names that testdata/guide.go declares.
+func TestGuideAlone(t *testing.T) {
+	page := read(t, "docs/guide.md")
+	files := map[string]string{
+		"guide.md":        page,
+		"main.go":         "package main\n",
+		"service_test.go": read(t, "test/integration/manual/testdata/service_test.go"),
+	}
+	for _, code := range matches("(?s)```go\n(.*?)```", page) {
+		if isTest(code) {
+			files["main_test.go"] = "package main\n" + code
+		} else {
+			files["main.go"] += code
+		}
+	}
+	testPackage(t, files)
+}
+
 func TestShapesOfTransactions(t *testing.T) { testPages(t, "guide", "shapes_test.go") }
 
 func TestAdopting(t *testing.T) { testPages(t, "adopting", "adopting_test.go") }

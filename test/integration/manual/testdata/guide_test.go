@@ -145,7 +145,7 @@ func TestHandlerChecksTheID(t *testing.T) {
 // logOutOnSecondNode publishes on another bus, and then restores the guide's variables.
 func logOutOnSecondNode(ctx context.Context, url string) {
 	firstBus, firstTelemetry, firstLogouts := bus, busTelemetry, logouts
-	check(openBus(must(clientOptions(url, ""))))
+	check(openBus(must(clientOptions(url))))
 	check(announceLogout(ctx, "42"))
 	check(errors.Join(bus.Close(ctx), busTelemetry.Close()))
 	bus, busTelemetry, logouts = firstBus, firstTelemetry, firstLogouts
@@ -159,6 +159,7 @@ func TestWholeService(t *testing.T) {
 	}))
 	defer collector.Close()
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.URL)
+	t.Setenv("OTEL_SERVICE_NAME", "shop")
 	var checks atomic.Int64
 	var handledIn atomic.Value // the trace of closeSockets
 	loadPage := func(context.Context, string) ([]Order, error) { return []Order{{"1"}}, nil }
@@ -170,9 +171,10 @@ func TestWholeService(t *testing.T) {
 	redis := redistest.Start(t, redistest.Config{})
 	url := "redis://" + redis.Addr()
 	redis.Kill()
-	check(start(t.Context(), nil, url, ""))
+	check(startMetrics())
+	check(start(t.Context(), "", url)) // the pool connects only for a query
 	orders = must(newOrders(loadPage))
-	check(openBus(must(clientOptions(url, ""))))
+	check(openBus(must(clientOptions(url))))
 	go followLogouts()
 	must(orders.Get(t.Context(), "7:1"))
 	check(redis.Restart(t.Context()))
@@ -194,6 +196,9 @@ func TestWholeService(t *testing.T) {
 	}
 	if !answers("/metrics", "nearcache_requests_total{") {
 		t.Error("the metrics lack the cache's requests")
+	}
+	if !answers("/nearcache?key=user:42", "user:42") {
+		t.Error("the route for nearcache explain does not explain the key")
 	}
 	checks.Store(0)
 	redis.Kill()

@@ -1,4 +1,4 @@
-// TestGuide runs these tests of docs/loaders.md.
+// TestGuide runs these tests of docs/loaders.md and docs/keys.md.
 package main
 
 import (
@@ -21,6 +21,30 @@ func TestTypedKeys(t *testing.T) {
 	key := UserID{"acme", 42}
 	if found := must(typed.GetMany(ctx, []UserID{key})); found[key].Name != "acme" {
 		t.Errorf("GetMany returns %v", found)
+	}
+}
+
+func TestFailedKeysAreNotAbsent(t *testing.T) {
+	failures := []error{&nearcache.KeyError{Key: "a", Err: errDown}, &nearcache.KeyError{Key: "b", Err: errDown}}
+	for name, c := range map[string]struct {
+		loaded  map[string]User
+		loadErr error
+		failed  []string
+	}{
+		"no failure":   {map[string]User{"found": {}}, nil, nil},
+		"two keys":     {map[string]User{"found": {}}, errors.Join(failures...), []string{"a", "b"}},
+		"a whole call": {nil, errDown, []string{"a", "absent", "b", "found"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			configure(t)
+			config.LoadMany = func(context.Context, []string) (map[string]User, error) { return c.loaded, c.loadErr }
+			client = newTestClient(t)
+			found, err := must(newUsers()).GetMany(ctx, []string{"found", "absent", "a", "b"})
+			failed := slices.Sorted(maps.Keys(failedKeys(err)))
+			if !maps.Equal(found, c.loaded) || !slices.Equal(failed, c.failed) {
+				t.Errorf("found %v, and %v have failed; want %v and %v", found, failed, c.loaded, c.failed)
+			}
+		})
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 func twoBuses(t *testing.T) (a, b *broadcast.Bus) {
 	url := "redis://" + redistest.Start(t, redistest.Config{}).Addr()
 	open := func() *broadcast.Bus {
-		check(openBus(must(clientOptions(url, ""))))
+		check(openBus(must(clientOptions(url))))
 		opened, itsTelemetry := bus, busTelemetry
 		t.Cleanup(func() { check(errors.Join(opened.Close(ctx), itsTelemetry.Close())) })
 		return opened

@@ -124,12 +124,47 @@ func TestReload(t *testing.T) {
 				{row: "Edith", read: "Edith"},
 			} {
 				database.set(User{Name: step.row}, step.loadErr)
-				if user, err := reload(ctx, "42"); user.Name != step.row || !errors.Is(err, step.loadErr) {
+				if user, err := recipes.Reload(ctx, users, "42"); user.Name != step.row || !errors.Is(err, step.loadErr) {
 					t.Errorf("%+v: reload returned %q, %v", step, user.Name, err)
 				}
 				if user, err := users.Get(ctx, "42"); user.Name != step.read || !errors.Is(err, step.readErr) {
 					t.Errorf("%+v: Get returned %q, %v", step, user.Name, err)
 				}
+			}
+		})
+	}
+}
+
+// docs/expiry.md says which option survives an outage of both Redis and the database.
+func TestOutageOfRedisAndTheDatabase(t *testing.T) {
+	const ttl = 10 * time.Second
+	for _, failSafe := range []nearcache.FailSafe{{}, {MaxAge: time.Hour}} {
+		virtualtime.Test(t, func(t *testing.T) {
+			faults := nearcachetest.NewFaults(t)
+			options := nearcache.Options{Prefixes: []string{"user:"}}
+			options.OnDisconnect, options.StaleLimit = nearcache.ServeStale, time.Hour
+			options.Redis.DialCtxFn = faults.Dial
+			var database source[User]
+			users := must(nearcache.New(nearcachetest.NewRedis(t).NewClient(t, options), nearcache.Config[User]{
+				Name: "users", Prefix: "user:", Load: database.load,
+				TTL: ttl, StaleWhileRevalidate: time.Hour, FailSafe: failSafe,
+			}))
+			for must(users.GetItem(ctx, "42")).Source != nearcache.FromL1 {
+				time.Sleep(time.Millisecond)
+			}
+
+			database.set(User{}, errDown)
+			faults.RefuseConnections()
+			faults.Cut(nearcachetest.Links | nearcachetest.Data)
+			defer faults.Heal()
+			time.Sleep(ttl / 2)
+			if _, err := users.Get(ctx, "42"); err != nil {
+				t.Errorf("%+v: within the TTL, the read fails: %v", failSafe, err)
+			}
+			time.Sleep(ttl)
+			_, err := users.Get(ctx, "42")
+			if got, want := err == nil, failSafe.MaxAge > 0; got != want {
+				t.Errorf("%+v: after the TTL, the read succeeds: %t, want %t", failSafe, got, want)
 			}
 		})
 	}

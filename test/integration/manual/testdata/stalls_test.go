@@ -42,7 +42,7 @@ func TestListIsReadWhileRedisStalls(t *testing.T) {
 		})
 		return err
 	}
-	options := must(clientOptions("redis://127.0.0.1:1", "")) // the test client replaces the address
+	options := must(clientOptions(anyURL))
 	if err := read(options); err != nil {
 		t.Errorf("with the guide's options: %v", err)
 	}
@@ -57,7 +57,7 @@ func startUsers(t *testing.T, databaseURL string) *redistest.Server {
 	db = must(sql.Open("pgx", databaseURL+"&default_query_exec_mode=exec"))
 	must(db.Exec("CREATE TABLE IF NOT EXISTS users AS SELECT '42' AS id, 'old' AS name"))
 	redis := redistest.Start(t, redistest.Config{})
-	options := must(clientOptions("redis://"+redis.Addr(), ""))
+	options := must(clientOptions("redis://" + redis.Addr()))
 	options.RemoteTimeout = time.Minute // for a busy machine
 	client = must(nearcache.Open(ctx, options))
 	t.Cleanup(func() { check(errors.Join(client.Close(ctx), db.Close())) })

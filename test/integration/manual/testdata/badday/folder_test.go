@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/examples/recipes"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/nearcachetest"
@@ -158,7 +159,7 @@ func binlogEvent(w *world) recipe {
 func reloading(w *world) recipe {
 	w.openUsers()
 	return w.afterRename(repeatAfterError, func(ctx context.Context) error {
-		_, err := reload(ctx, id)
+		_, err := recipes.Reload(ctx, users, id)
 		return err
 	})
 }

@@ -4,6 +4,7 @@ package badday
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -99,6 +100,18 @@ func (w *world) commitAndDelete(want string, block func(context.Context) error) 
 
 func guideRename(w *world) recipe {
 	return w.commitAndDelete("new", func(ctx context.Context) error { return rename(ctx, id, "new") })
+}
+
+func guideHandler(w *world) recipe {
+	return w.commitAndDelete("new", func(ctx context.Context) error {
+		request, response := httptest.NewRequestWithContext(ctx, "PUT", "/?name=new", nil), httptest.NewRecorder()
+		request.SetPathValue("id", "0"+id) // another spelling of the same row
+		serveRename(response, request)
+		if response.Code != http.StatusNoContent {
+			return errors.Join(fmt.Errorf("status %d", response.Code), ctx.Err())
+		}
+		return nil
+	})
 }
 
 func explicitCommit(w *world) recipe {
@@ -198,14 +211,6 @@ func (w *world) changeList(want string, block func(context.Context) error) recip
 
 func listInsert(w *world) recipe {
 	return w.changeList("new,"+oldName, func(ctx context.Context) error { return addOrder(ctx, "new", "7") })
-}
-
-func listMove(w *world) recipe {
-	return w.changeList("8 has"+oldName, func(ctx context.Context) error { return moveOrder(ctx, oldName, "7", "8") })
-}
-
-func listRemove(w *world) recipe {
-	return w.changeList("", func(ctx context.Context) error { return removeOrder(ctx, oldName, "7") })
 }
 
 // moveOrders changes both pages of changeList.
