@@ -20,7 +20,7 @@ func TestRollouts(t *testing.T) {
 		declaration(t, "docs/removing.md", "func emptyUsers("),
 	}
 	files := map[string]string{"blocks.go": strings.Join(blocks, "\n")}
-	for _, name := range []string{"fleet_test.go", "keys_test.go", "local_test.go", "migration_test.go"} {
+	for _, name := range []string{"expiry_test.go", "fleet_test.go", "keys_test.go", "local_test.go", "migration_test.go"} {
 		files[name] = read(t, folder+name)
 	}
 	testPackage(t, files)
