@@ -9,19 +9,20 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
+
+const readmeFile = "../README.md"
 
 // excerpts are the places where the manual quotes the results page, so that nobody copies a figure by hand.
 var excerpts = []struct {
 	file, name string
 	text       func(*quoter) string
 }{
-	{"../README.md", "staleness and speed", (*quoter).stalenessAndSpeed},
+	{readmeFile, "staleness and speed", (*quoter).stalenessAndSpeed},
 	{"../docs/adopting.md", "build", (*quoter).build},
 	{"../docs/modes.md", "scale", (*quoter).scale},
-	{"../docs/values.md", "decoding", (*quoter).decoding},
+	{"../docs/design/values.md", "decoding", (*quoter).decoding},
 }
 
 // updateManual rewrites all excerpts from the results page, whichever suites have just run.
@@ -33,7 +34,9 @@ func updateManual() error {
 	for _, e := range excerpts {
 		q := &quoter{results: r}
 		text := e.text(q)
-		text += "\n" + q.provenance()
+		if e.file != readmeFile { // its figures link to sections that name their machine
+			text += "\n" + q.provenance()
+		}
 		if q.err != nil {
 			return fmt.Errorf("%s: %w", e.file, q.err)
 		}
@@ -104,54 +107,68 @@ func (q *quoter) number(figure string) float64 {
 	return n
 }
 
-// stalenessAndSpeed quotes the service at a fixed rate, the stale reads, and the time of a hit.
+// stalenessAndSpeed quotes three figures, and then the cases in which nearcache does not win.
 func (q *quoter) stalenessAndSpeed() string {
-	return q.fixedRate().markdown() + "\n" + q.staleReads() + q.hit()
-}
-
-// fixedRate quotes the medians of the suite rate, and the quartiles of its first column.
-func (q *quoter) fixedRate() table {
-	t := table{append([]string{"library, writes"}, rateTitles()...)}
-	for _, s := range rateScenarios {
-		for _, name := range []string{nearName, asideName, plainName} {
-			cell := func(column string) string { return q.cell(rateSuite, s.String(), name, column) }
-			label := name + ", " + strings.TrimSuffix(s.String(), " writes")
-			if shortfall := cell(shortfallColumn); shortfall != noShortfall && shortfall != noFigure {
-				label += fmt.Sprintf(" (**%s**)", shortfall)
-			}
-			cells := []string{label, cell(rateColumns[0].title)}
-			for _, column := range rateColumns[1:] {
-				middle, _, _ := strings.Cut(cell(column.title), " ")
-				cells = append(cells, middle)
-			}
-			t = append(t, cells)
-		}
-	}
-	return t
-}
-
-var quotedStrategies = []string{nearName, asideName, plainName, "jetcache-go", "go-redis/cache"}
-
-// staleReads quotes the suite writes for its lowest and its highest share of writes.
-func (q *quoter) staleReads() string {
-	scenarios := []string{"0.1 % writes", "10 % writes"}
-	shares := lists.Map(quotedStrategies, func(name string) string {
-		rare := q.cell("writes", scenarios[0], name, "stale reads")
-		frequent := q.cell("writes", scenarios[1], name, "stale reads")
-		return fmt.Sprintf("%s %s and %s", name, strings.TrimSuffix(rare, " %"), frequent)
-	})
-	const format = "Stale reads at [full load on a local Redis](bench/RESULTS.md#writes), with %s and %s: %s.\n" +
-		"**nearcache's stale reads lie within its bound of %v s**: the stalest came %.1f ms after the deletion.\n"
-	stalestMillis := 1000 * q.stalest(scenarios).Seconds()
-	return fmt.Sprintf(format, strings.TrimSuffix(scenarios[0], " % writes"), scenarios[1], strings.Join(shares, ", "),
-		defaultBound.Seconds(), stalestMillis)
+	return q.hit() + q.fixedRate() + q.staleReads() + "\n" + q.tiesAndLosses()
 }
 
 func (q *quoter) hit() string {
-	const format = "An untagged hit with a string key allocates nothing, and takes %.0f ns: " +
-		"%s the time of in-process otter with TTLs.\n"
-	againstOtter := q.result("hit", "hit, against otter's GetIfPresent with TTL")
-	return fmt.Sprintf(format, q.number(q.result("hit", nearName)), againstOtter)
+	const format = "- [A hit](bench/RESULTS.md#hit) takes **%.0f ns**, and allocates nothing.\n"
+	return fmt.Sprintf(format, q.number(q.result("hit", nearName)))
+}
+
+// fixedRate quotes the suite rate for its lowest share of writes.
+func (q *quoter) fixedRate() string {
+	const format = "- [A service with %v](bench/RESULTS.md#rate) needs **%s the CPU time** of plain cache-aside " +
+		"(`GET`, query, `SET`).\n"
+	return fmt.Sprintf(format, rateScenarios[0], q.rateAgainstPlain(rateScenarios[0]))
+}
+
+func (q *quoter) staleReads() string {
+	const format = "- [Under full load](bench/RESULTS.md#writes), the stalest read came **%.1f ms** " +
+		"after its invalidation.\n"
+	return fmt.Sprintf(format, 1000*q.stalest([]string{"0.1 % writes", "10 % writes"}).Seconds())
+}
+
+// tiesAndLosses quotes the suites rate and tail for their last scenarios, which have the most writes.
+func (q *quoter) tiesAndLosses() string {
+	const format = "nearcache about ties with cache-aside at %v (%s), and loses with " +
+		"[batches over a long tail of keys](bench/RESULTS.md#tail) (%s), as rueidisaside does (%s).\n"
+	manyWrites, batches := rateScenarios[len(rateScenarios)-1], tailScenarios[len(tailScenarios)-1]
+	return fmt.Sprintf(format, manyWrites, q.rateAgainstPlain(manyWrites),
+		q.tailAgainstPlain(batches, nearName), q.tailAgainstPlain(batches, asideName))
+}
+
+// rateAgainstPlain returns nearcache's CPU time as a multiple of plain cache-aside's. The suite has the inverse.
+func (q *quoter) rateAgainstPlain(s rateScenario) string {
+	if q.results[rateSuite] == notMeasured {
+		return noFigure
+	}
+	return fmt.Sprintf("%.1f×", 1/q.ratio(rateSuite, s.ratioRow(plainName))) + q.shortfalls(rateSuite, s)
+}
+
+// tailAgainstPlain returns a library's CPU time as a multiple of plain cache-aside's.
+func (q *quoter) tailAgainstPlain(s tailScenario, library string) string {
+	if q.results[tailSuite] == notMeasured {
+		return noFigure
+	}
+	return fmt.Sprintf("%.1f×", q.ratio(tailSuite, s.ratioRow(library))) + q.shortfalls(tailSuite, s)
+}
+
+// ratio returns the median of a ratio.
+func (q *quoter) ratio(suite, measurement string) float64 {
+	middle, _, _ := strings.Cut(q.result(suite, measurement), "×")
+	return q.number(middle)
+}
+
+// shortfalls marks a figure whose scenario has overloaded the machine.
+func (q *quoter) shortfalls(suite string, scenario fmt.Stringer) (marks string) {
+	for _, name := range []string{nearName, asideName, plainName} {
+		if shortfall := q.cell(suite, scenario.String(), name, shortfallColumn); shortfall != noShortfall {
+			marks += fmt.Sprintf(" (%s: %s)", name, shortfall)
+		}
+	}
+	return marks
 }
 
 const defaultBound = time.Second // of MaxStaleness
@@ -199,6 +216,6 @@ func (q *quoter) scale() string {
 
 // decoding quotes what the newest Go does to the time of decoding.
 func (q *quoter) decoding() string {
-	const format = "Decoding a struct from 2 KB of JSON takes [%s the time](../bench/RESULTS.md#decoding) with %s.\n"
+	const format = "Decoding a struct from 2 KB of JSON takes [%s the time](../../bench/RESULTS.md#decoding) with %s.\n"
 	return fmt.Sprintf(format, q.result(decodingSuite, decodingRatioRow), q.result(decodingSuite, decodingVersionsRow))
 }

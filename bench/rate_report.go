@@ -32,8 +32,6 @@ var rateColumns = []rateColumn{
 	{"queries/1,000 requests", 0, func(r rateResult) float64 { return 1000 * r.Queries / r.Requests }},
 }
 
-func rateTitles() []string { return titlesOf(rateColumns) }
-
 func titlesOf(columns []rateColumn) []string {
 	return lists.Map(columns, func(c rateColumn) string { return c.title })
 }
@@ -98,12 +96,16 @@ func rateTable(name string, contenders []rateContender, columns []rateColumn, re
 	return t
 }
 
+// ratioRow names the row that compares a library's CPU time with that of nearcache.
+func (s rateScenario) ratioRow(library string) string {
+	return fmt.Sprintf("service's CPU with %s, against nearcache, %v", library, s)
+}
+
 // addTo adds the scenario's table, the ratios of CPU time, and a failed requirement for each shortfall.
 func (s rateScenario) addTo(r *report, results []rateResults) {
 	for i, c := range rateContenders {
 		if i > 0 && c.id != generatorID {
-			what := fmt.Sprintf("service's CPU with %s, against nearcache, %v", c.name, s)
-			r.rows = append(r.rows, row{what: what, figure: results[i].cpuAgainst(results[0]).asRatio()})
+			r.rows = append(r.rows, row{what: s.ratioRow(c.name), figure: results[i].cpuAgainst(results[0]).asRatio()})
 		}
 		results[i].requireNoShortfall(r, fmt.Sprintf("%s, %v", c.name, s))
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -49,17 +50,25 @@ func (c *collector) wantTutorialTrace(t *testing.T) {
 	}
 }
 
-// readmeMessage inserts the blocks of the README's section "A message" into testdata/readme.go, which checks their
-// effect. The program has the tutorial's set-up of traces.
+// readmeMessage inserts the code of the README's section "A message" into testdata/readme.go.
 func readmeMessage(t *testing.T) program {
 	t.Helper()
-	blocks := matches("(?s)```go\n(.*?)```", section(t, "README.md", "A message"))
+	blocks := matches("(?s)```(?:go|text)\n(.*?)```", section(t, "README.md", "A message"))
 	if len(blocks) != 2 {
-		t.Fatalf("the section has %d blocks, want 2", len(blocks))
+		t.Fatalf("the section has %d blocks, want the code and its output", len(blocks))
 	}
-	insert := strings.NewReplacer("// README: reloader\n", blocks[0], "// README: publish\n", blocks[1])
-	return program{name: "README-message", files: map[string]string{
-		"main.go":  insert.Replace(read(t, "test/integration/manual/testdata/readme.go")),
-		"trace.go": declaration(t, "docs/tutorial.md", "// trace.go"),
-	}}
+	code := strings.Replace(read(t, "test/integration/manual/testdata/readme.go"), "// README\n", blocks[0], 1)
+	return program{name: "README-message", files: map[string]string{"main.go": code}, prints: blocks[1]}
+}
+
+// The example's own test checks its output.
+func TestTheREADMEShowsTheTraceOfTheExample(t *testing.T) {
+	t.Parallel()
+	const span = `(?m)^( *\S+(?: \S+)?)` // without the explanation that follows it
+	shown := matches(span, matches("(?s)```text\n(.*?)```", section(t, "README.md", "A trace"))[0])
+	_, output, _ := strings.Cut(read(t, "examples/tracing/main_test.go"), "// Output:\n")
+	printed := matches(`(?m)^\t// (.*)$`, output)
+	if twice := slices.Repeat(shown, 2); !slices.Equal(printed, twice) {
+		t.Errorf("the README shows %q, but two runs of the example print %q", shown, printed)
+	}
 }
