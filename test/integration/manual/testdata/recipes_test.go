@@ -170,6 +170,27 @@ func TestOutageOfRedisAndTheDatabase(t *testing.T) {
 	}
 }
 
+// A tagged cache has no FailSafe, so docs/expiry.md names StaleWhileRevalidate.
+func TestTaggedListSurvivesAnOutageOfTheDatabase(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		connect(t, nearcachetest.NewRedis(t))
+		var database source[string]
+		config := nearcache.Config[string]{
+			Name: "pages", Prefix: "page:", Load: database.load, TTL: time.Minute, StaleWhileRevalidate: time.Hour,
+		}
+		pages := must(nearcache.NewTagged(client, config, func(string) []string { return []string{"customer:7"} }))
+		database.set("orders", nil)
+		must(pages.Get(ctx, "7:1"))
+		database.set("", errDown)
+		for range 3 {
+			time.Sleep(5 * time.Minute)
+			if page, err := pages.Get(ctx, "7:1"); page != "orders" || err != nil {
+				t.Errorf("the read returns %q, %v", page, err)
+			}
+		}
+	})
+}
+
 func TestDirectory(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		connect(t, nearcachetest.NewRedis(t))

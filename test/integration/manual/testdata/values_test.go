@@ -6,11 +6,13 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"text/template"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/nearcachetest"
@@ -92,5 +94,26 @@ func TestLocalClientSharesOnlyInvalidations(t *testing.T) {
 	check(nodes[0].Invalidate(ctx, "1"))
 	if got := must(nodes[1].Get(ctx, "1", nearcache.Fresh())); got != "new" {
 		t.Errorf("the other node reads %q", got)
+	}
+}
+
+func TestTemplateLivesInADerivedValue(t *testing.T) {
+	client = newTestClient(t)
+	var text source[string]
+	texts := must(nearcache.New(client, nearcache.Config[string]{Name: "texts", Prefix: "user:", Load: text.load}))
+	templates := must(derived.New(client, derived.Config[string, *template.Template]{
+		Name: "templates",
+		Compute: func(ctx context.Context, name string) (*template.Template, error) {
+			return template.New(name).Parse(must(texts.Get(ctx, name)))
+		},
+	}))
+	for _, greeting := range []string{"Hello, ", "Goodbye, "} {
+		text.set(greeting+"{{.}}", nil)
+		check(texts.Invalidate(ctx, "greeting"))
+		var page strings.Builder
+		check(must(templates.Get(ctx, "greeting")).Execute(&page, "Ada"))
+		if page.String() != greeting+"Ada" {
+			t.Errorf("the page is %q, want %q", page.String(), greeting+"Ada")
+		}
 	}
 }
