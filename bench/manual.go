@@ -113,7 +113,8 @@ func (q *quoter) stalenessAndSpeed() string {
 }
 
 func (q *quoter) hit() string {
-	const format = "- [A hit](bench/RESULTS.md#hit) takes **%.0f ns**, and allocates nothing.\n"
+	const format = "- [An untagged hit with a string key](bench/RESULTS.md#hit) takes **%.0f ns**, " +
+		"and allocates nothing.\n"
 	return fmt.Sprintf(format, q.number(q.result("hit", nearName)))
 }
 
