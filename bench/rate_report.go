@@ -32,10 +32,6 @@ var rateColumns = []rateColumn{
 	{"queries/1,000 requests", 0, func(r rateResult) float64 { return 1000 * r.Queries / r.Requests }},
 }
 
-func titlesOf(columns []rateColumn) []string {
-	return lists.Map(columns, func(c rateColumn) string { return c.title })
-}
-
 func (r rateResult) serviceMicros() float64 { return micros(r.ServiceCPU) / r.Requests }
 
 func micros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
@@ -85,7 +81,8 @@ func (all rateResults) cpuAgainst(other rateResults) spread {
 
 // rateTable has a row for each contender, with the columns and the shortfall.
 func rateTable(name string, contenders []rateContender, columns []rateColumn, results []rateResults) table {
-	t := table{slices.Concat([]string{name}, titlesOf(columns), []string{shortfallColumn})}
+	titles := lists.Map(columns, func(c rateColumn) string { return c.title })
+	t := table{slices.Concat([]string{name}, titles, []string{shortfallColumn})}
 	for i, c := range contenders {
 		cells := []string{c.name}
 		for _, column := range columns {
