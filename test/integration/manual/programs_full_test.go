@@ -87,7 +87,7 @@ func snippetSource(t *testing.T, name string) string {
 	for _, page := range snippetPages[name] {
 		for _, code := range matches("(?s)```go\n(.*?)```", read(t, "docs/"+page+".md")) {
 			switch {
-			case isTest(code): // TestGuideAlone runs it
+			case page == "guide" && isTest(code): // TestGuideAlone runs it
 			case strings.HasPrefix(code, "import ("):
 				imports, declarations, _ := strings.Cut(code, "\n)\n")
 				parts[0] = withImports(parts[0], imports+"\n)\n")
