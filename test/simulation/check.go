@@ -12,11 +12,22 @@ import (
 // A guarantee is one documented property. It has one of the three checks, which returns what is wrong, or "".
 type guarantee struct {
 	name    string
+	class   class
 	readers reader // whose reads or calls it covers; 0: cacheReader
 	ofRead  func(*history, *read) string
 	ofCall  func(*history, *call) string
 	ofWhole func(*history) string
 }
+
+// A class says what a violation means to a user. A search tolerates rare violations of one class: see campaign.
+type class string
+
+const (
+	// wrongAnswer includes lost data, a leak, and a call that fails or hangs when it must not.
+	wrongAnswer class = "wrong answer"
+	// cost is needless work or waiting, while all answers are right.
+	cost class = "cost"
+)
 
 const (
 	bounding  = cacheReader | mirrorReader | derivedReader // the readers that keep a staleness bound
@@ -25,113 +36,117 @@ const (
 
 func (g guarantee) covers(c *call) bool { return cmp.Or(g.readers, cacheReader)&c.reader() != 0 }
 
-// guarantees is the checker. To add a check, add a line here and a broken history to check_test.go.
+// guarantees is the checker. To add a check, add a line here, a broken history to check_test.go, and its name to
+// README.md.
 var guarantees = []guarantee{
 	// check_coherence.go
-	{name: "values were written", readers: anyReader, ofRead: checkOrigin},
-	{name: "bounded staleness", readers: bounding, ofRead: checkStaleness},
-	{name: "Fresh", readers: bounding, ofRead: checkFresh},
-	{name: "Fence", readers: bounding, ofRead: checkFence},
-	{name: "read-your-writes", readers: bounding, ofRead: checkOwnWrites},
-	{name: "sessions read their writes", readers: bounding, ofRead: checkSession},
-	{name: "monotonic reads", readers: cacheReader | mirrorReader, ofRead: checkMonotonic},
-	{name: "no stale fill", readers: cacheReader | derivedReader, ofRead: checkFill},
-	{name: "deleted data stays deleted", readers: bounding, ofRead: checkDeleted},
-	{name: "accepted writes are in the source", ofCall: checkCommitted},
-	{name: "values expire", readers: bounding, ofRead: checkExpiry},
+	{name: "values were written", class: wrongAnswer, readers: anyReader, ofRead: checkOrigin},
+	{name: "bounded staleness", class: wrongAnswer, readers: bounding, ofRead: checkStaleness},
+	{name: "Fresh", class: wrongAnswer, readers: bounding, ofRead: checkFresh},
+	{name: "Fence", class: wrongAnswer, readers: bounding, ofRead: checkFence},
+	{name: "read-your-writes", class: wrongAnswer, readers: bounding, ofRead: checkOwnWrites},
+	{name: "sessions read their writes", class: wrongAnswer, readers: bounding, ofRead: checkSession},
+	{name: "monotonic reads", class: wrongAnswer, readers: cacheReader | mirrorReader, ofRead: checkMonotonic},
+	{name: "no stale fill", class: wrongAnswer, readers: cacheReader | derivedReader, ofRead: checkFill},
+	{name: "deleted data stays deleted", class: wrongAnswer, readers: bounding, ofRead: checkDeleted},
+	{name: "accepted writes are in the source", class: wrongAnswer, ofCall: checkCommitted},
+	{name: "values expire", class: wrongAnswer, readers: bounding, ofRead: checkExpiry},
 
 	// check_availability.go
-	{name: "nodes start and recover", ofWhole: checkStart},
-	{name: "calls do not panic", readers: bounding, ofCall: checkPanic},
-	{name: "calls return", readers: bounding, ofCall: checkReturn},
-	{name: "calls keep their deadline", readers: bounding, ofCall: checkDeadline},
-	{name: "stuck loads are abandoned", ofRead: checkAbandoned},
-	{name: "errors have a cause", ofRead: checkError},
-	{name: "errors of writes and fences have a cause", ofCall: checkCallError},
-	{name: "FailSafe answers", ofRead: checkFailSafe},
-	{name: "BypassRedis does not wait for Redis", ofRead: checkBypassRedis},
-	{name: "the later bypass holds", ofCall: checkBypassOrder},
+	{name: "nodes start and recover", class: wrongAnswer, ofWhole: checkStart},
+	{name: "calls do not panic", class: wrongAnswer, readers: bounding, ofCall: checkPanic},
+	{name: "calls return", class: wrongAnswer, readers: bounding, ofCall: checkReturn},
+	{name: "calls keep their deadline", class: wrongAnswer, readers: bounding, ofCall: checkDeadline},
+	{name: "stuck loads are abandoned", class: wrongAnswer, ofRead: checkAbandoned},
+	{name: "errors have a cause", class: wrongAnswer, ofRead: checkError},
+	{name: "errors of writes and fences have a cause", class: wrongAnswer, ofCall: checkCallError},
+	{name: "FailSafe answers", class: wrongAnswer, ofRead: checkFailSafe},
+	{name: "BypassRedis does not wait for Redis", class: cost, ofRead: checkBypassRedis},
+	{name: "the later bypass holds", class: wrongAnswer, ofCall: checkBypassOrder},
 
 	// check_options.go
-	{name: "unstorable loads are not stored", ofRead: checkDiscarded},
-	{name: "absences expire", ofRead: checkAbsence},
-	{name: "LocalTTL limits L1", ofRead: checkLocalTTL},
-	{name: "FailReads fails reads", ofRead: checkFailReads},
-	{name: "nothing is served past the bound", readers: cacheReader | mirrorReader, ofRead: checkUnconfirmed},
-	{name: "readers get clones", ofRead: checkClone},
+	{name: "unstorable loads are not stored", class: wrongAnswer, ofRead: checkDiscarded},
+	{name: "absences expire", class: wrongAnswer, ofRead: checkAbsence},
+	{name: "LocalTTL limits L1", class: wrongAnswer, ofRead: checkLocalTTL},
+	{name: "FailReads fails reads", class: wrongAnswer, ofRead: checkFailReads},
+	{name: "nothing is served past the bound", class: wrongAnswer, readers: cacheReader | mirrorReader, ofRead: checkUnconfirmed},
+	{name: "readers get clones", class: wrongAnswer, ofRead: checkClone},
 
 	// check_cost.go
-	{name: "a read waits for few loads", ofRead: checkConvoy},
-	{name: "one load per key", ofWhole: checkSingleLoad},
-	{name: "concurrent loads are limited", ofWhole: checkLoadLimit},
-	{name: "reads load before refreshes", ofCall: checkPriority},
-	{name: "abandoned and queued loads are counted", ofWhole: checkLoadStats},
-	{name: "batches load together", ofCall: checkBatching},
-	{name: "due items are refreshed", ofRead: checkRefresh},
-	{name: "written items are not refreshed early", ofCall: checkEarlyRefresh},
-	{name: "L1 answers repeated reads", ofRead: checkHit},
-	{name: "commands are bounded", ofCall: checkCommands},
-	{name: "nothing leaks", ofWhole: checkLeaks},
+	{name: "a read waits for few loads", class: cost, ofRead: checkConvoy},
+	{name: "one load per key", class: cost, ofWhole: checkSingleLoad},
+	{name: "concurrent loads are limited", class: cost, ofWhole: checkLoadLimit},
+	{name: "reads load before refreshes", class: cost, ofCall: checkPriority},
+	{name: "abandoned and queued loads are counted", class: wrongAnswer, ofWhole: checkLoadStats},
+	{name: "batches load together", class: cost, ofCall: checkBatching},
+	{name: "due items are refreshed", class: cost, ofRead: checkRefresh},
+	{name: "written items are not refreshed early", class: cost, ofCall: checkEarlyRefresh},
+	{name: "L1 answers repeated reads", class: cost, ofRead: checkHit},
+	{name: "commands are bounded", class: cost, ofCall: checkCommands},
+	{name: "nothing leaks", class: wrongAnswer, ofWhole: checkLeaks},
 
 	// check_contract.go and check_requests.go: the six lines of the contract in docs/loaders.md
-	{name: "a live node's load is not repeated", ofWhole: checkNotRepeated},
-	{name: "an extra attempt only adds a chance", ofRead: checkExtraAttempt},
-	{name: "a loaded value is not withheld", ofRead: checkNotWithheld},
-	{name: "only harmful loads are cancelled", ofWhole: checkCancellations},
-	{name: "a backlog is shed", ofWhole: checkShedding},
-	{name: "nobody gets another reader's cancellation", ofRead: checkForeignCancellation},
-	{name: "a transaction is its caller's", ofCall: checkTransaction},
-	{name: "a scoped load stays inside its call", ofWhole: checkScoped},
+	{name: "a live node's load is not repeated", class: cost, ofWhole: checkNotRepeated},
+	{name: "an extra attempt only adds a chance", class: wrongAnswer, ofRead: checkExtraAttempt},
+	{name: "a read takes the first success", class: cost, ofRead: checkFirstSuccess},
+	{name: "a loaded value is not withheld", class: wrongAnswer, ofRead: checkNotWithheld},
+	{name: "a read waits for a healthy store", class: cost, ofRead: checkAwaitsStore},
+	{name: "only harmful loads are cancelled", class: cost, ofWhole: checkCancellations},
+	{name: "a backlog is shed", class: cost, ofWhole: checkShedding},
+	{name: "nobody gets another reader's cancellation", class: wrongAnswer, ofRead: checkForeignCancellation},
+	{name: "a transaction is its caller's", class: wrongAnswer, ofCall: checkTransaction},
+	{name: "a scoped load stays inside its call", class: wrongAnswer, ofWhole: checkScoped},
 
 	// check_markers.go
-	{name: "NoMarkers stores only values", ofWhole: checkOnlyValues},
+	{name: "NoMarkers stores only values", class: wrongAnswer, ofWhole: checkOnlyValues},
 
 	// check_no_load.go
-	{name: "NoLoad only looks", readers: cacheReader | derivedReader, ofCall: checkOnlyLooks},
-	{name: "NoLoad finds what Redis holds", ofRead: checkLookFinds},
+	{name: "NoLoad only looks", class: wrongAnswer, readers: cacheReader | derivedReader, ofCall: checkOnlyLooks},
+	{name: "NoLoad finds what Redis holds", class: wrongAnswer, ofRead: checkLookFinds},
 
 	// check_own_loaders.go
-	{name: "a loader gets only its call's keys", ofWhole: checkOwnKeys},
-	{name: "a read starts only its own loader", ofWhole: checkOwnLoader},
-	{name: "only a read without a loader misses", ofRead: checkNotCached},
-	{name: "a read without a loader waits for a load", ofRead: checkJoinsLoad},
-	{name: "Warm skips what is not cached", ofCall: checkWarmSkips},
-	{name: "LoadPerCall refuses Update", ofCall: checkUpdateRefused},
+	{name: "a loader gets only its call's keys", class: wrongAnswer, ofWhole: checkOwnKeys},
+	{name: "a read starts only its own loader", class: wrongAnswer, ofWhole: checkOwnLoader},
+	{name: "only a read without a loader misses", class: wrongAnswer, ofRead: checkNotCached},
+	{name: "a read without a loader waits for a load", class: wrongAnswer, ofRead: checkJoinsLoad},
+	{name: "Warm skips what is not cached", class: wrongAnswer, ofCall: checkWarmSkips},
+	{name: "LoadPerCall refuses Update", class: wrongAnswer, ofCall: checkUpdateRefused},
 
 	// bystanders.go
-	{name: "only named keys are deleted", ofWhole: checkBystanders},
+	{name: "only named keys are deleted", class: wrongAnswer, ofWhole: checkBystanders},
 
 	// failover.go
-	{name: "a repeat spares what only Redis holds", ofWhole: checkOnlyCopies},
+	{name: "a repeat spares what only Redis holds", class: wrongAnswer, ofWhole: checkOnlyCopies},
 
 	// counter.go
-	{name: "no increment is lost", ofWhole: checkCounter},
+	{name: "no increment is lost", class: wrongAnswer, ofWhole: checkCounter},
 
 	// transfers.go
-	{name: "each transfer moves one unit", ofWhole: checkTransfers},
+	{name: "each transfer moves one unit", class: wrongAnswer, ofWhole: checkTransfers},
 
 	// check_derived.go
-	{name: "errors of derived values have a cause", readers: derivedReader, ofRead: checkDerivedError},
-	{name: "one computation per key", ofWhole: checkCoalesced},
-	{name: "degraded derived values are not kept", readers: derivedReader, ofRead: checkNotKept},
-	{name: "derived values settle", readers: derivedReader, ofCall: checkSettles},
+	{name: "errors of derived values have a cause", class: wrongAnswer, readers: derivedReader, ofRead: checkDerivedError},
+	{name: "one computation per key", class: cost, ofWhole: checkCoalesced},
+	{name: "degraded derived values are not kept", class: wrongAnswer, readers: derivedReader, ofRead: checkNotKept},
+	{name: "derived values settle", class: cost, readers: derivedReader, ofCall: checkSettles},
 
 	// diamond.go
-	{name: "a read computes each value once", ofWhole: checkComputedOnce},
+	{name: "a read computes each value once", class: cost, ofWhole: checkComputedOnce},
 
 	// check_mirror.go
-	{name: "Len counts the keys", readers: mirrorReader | derivedReader, ofCall: checkLen},
-	{name: "errors of mirrors have a cause", readers: mirrorReader, ofRead: checkMirrorError},
-	{name: "errors in listings have a cause", readers: mirrorReader, ofCall: checkUnlisted},
-	{name: "a mirror's Get asks Redis", readers: mirrorReader, ofRead: checkMirrorAsks},
-	{name: "mirrors answer at once", readers: mirrorReader, ofRead: checkMirrorIsLocal},
-	{name: "Watch does not go back", readers: watchReader, ofRead: checkWatchOrder},
-	{name: "Watch delivers the final state", readers: watchReader, ofRead: checkWatchEnd},
+	{name: "Len counts the keys", class: wrongAnswer, readers: mirrorReader | derivedReader, ofCall: checkLen},
+	{name: "errors of mirrors have a cause", class: wrongAnswer, readers: mirrorReader, ofRead: checkMirrorError},
+	{name: "errors in listings have a cause", class: wrongAnswer, readers: mirrorReader, ofCall: checkUnlisted},
+	{name: "a mirror's Get asks Redis", class: wrongAnswer, readers: mirrorReader, ofRead: checkMirrorAsks},
+	{name: "mirrors answer at once", class: cost, readers: mirrorReader, ofRead: checkMirrorIsLocal},
+	{name: "Watch does not go back", class: wrongAnswer, readers: watchReader, ofRead: checkWatchOrder},
+	{name: "Watch delivers the final state", class: wrongAnswer, readers: watchReader, ofRead: checkWatchEnd},
 }
 
 // A violation is a guarantee that a run has broken.
 type violation struct {
 	guarantee string
+	class     class
 	text      string
 	call      *call // nil if the violation concerns the whole run
 	read      *read // nil unless it concerns one item of a read
@@ -158,7 +173,7 @@ func check(h *history) (violations []violation) {
 	for _, g := range guarantees {
 		report := func(text string, c *call, r *read) {
 			if text != "" {
-				violations = append(violations, violation{g.name, text, c, r})
+				violations = append(violations, violation{g.name, g.class, text, c, r})
 			}
 		}
 		switch {
