@@ -6,7 +6,8 @@
 //  1. A seed generates a scenario (generate.go, generate_race.go): options (options.go) and steps (scenario.go).
 //  2. A world (world.go) executes the steps in a testing/synctest bubble, and records what happens in a history (history.go).
 //  3. The checker (check.go) applies every guarantee to the history.
-//  4. A violation fails the test, unless it has the signature of an expected failure (expected_test.go). rapid then shrinks the scenario.
+//  4. A campaign (campaign_test.go) counts the violations, apart from those with the signature of an expected failure (expected_test.go).
+//     A wrong answer fails the test, and so does a cost unless it is rare in a search. rapid shrinks one scenario for each failed check.
 //
 // A derived value is a copy of what one read returned (derive.go), and a mirror holds a cache whose source is Redis (mirror.go). So the checks of
 // coherence judge their answers like those of a cache, with the staleness bound of the outermost read.

@@ -24,7 +24,7 @@ func (f finding) String() string {
 }
 
 // shrink lets rapid minimize the scenario of a seed, as long as it violates the same guarantee. It uses the flags of rapid, so calls must not overlap.
-func shrink(t *testing.T, seed int, found finding) finding {
+func (c *campaign) shrink(t *testing.T, seed int, found finding) finding {
 	for name, value := range map[string]string{"rapid.seed": strconv.Itoa(seed), "rapid.checks": "5", "rapid.nofailfile": "true"} {
 		testutil.Check(t, flag.Set(name, value))
 	}
@@ -34,6 +34,7 @@ func shrink(t *testing.T, seed int, found finding) finding {
 		s := scenarios.Draw(rt, "scenario")
 		text := s.String()
 		if _, known := verdicts[text]; !known {
+			defer c.watch(seed, s, *runLimit, exitWith).Stop()
 			_, unexpected := judge(s, run(t, s))
 			i := slices.IndexFunc(unexpected, func(f finding) bool { return f.violation.guarantee == found.violation.guarantee })
 			if verdicts[text] = i >= 0; i >= 0 {

@@ -1,83 +1,34 @@
 package simulation
 
 import (
-	"context"
+	"cmp"
 	"flag"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"runtime"
 	"runtime/debug"
-	"runtime/pprof"
 	"slices"
-	"strconv"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
 
 var (
-	duration  = flag.Duration("duration", 0, "how long TestSimulate explores consecutive seeds")
-	firstSeed = flag.Int("seed", 0, "the first seed of TestSimulate (default: a random one); without -duration, the only one")
-	only      = flag.String("option", "", "with -duration, skip the seeds that have no option whose name begins with this; commas require several")
-	shrinks   = flag.Bool("shrink", true, "shrink the scenario of a failure")
+	duration  = flag.Duration("duration", 0, "how long TestSimulate searches consecutive seeds")
+	seedCount = flag.Int("seeds", 0, "how many consecutive seeds TestSimulate searches")
+	firstSeed = flag.Int("seed", 0, "the first seed of a search (default: a random one); without a search, the only one")
+	only      = flag.String("option", "", "in a search, skip the seeds that have no option whose name begins with this; commas require several")
+	isStrict  = flag.Bool("strict", false, "fail a search at its first finding, of either class")
+	shrinks   = flag.Bool("shrink", true, "shrink one scenario for each failed check")
+	runLimit  = flag.Duration("run-limit", 5*time.Minute, "the real time after which one run counts as hung")
 )
-
-// A campaign runs seeds and counts what they show.
-type campaign struct {
-	mu       sync.Mutex
-	runs     int
-	expected map[string][]int // the seeds that showed each expected failure
-	seed     int              // of the finding
-	finding  *finding         // the first violation that is not expected
-}
-
-func (c *campaign) run(t *testing.T, seed int) (h *history) {
-	s := scenarios.Example(seed)
-	// With GODEBUG=tracebacklabels=1, a panic or a timeout prints the seed beside each goroutine.
-	pprof.Do(t.Context(), pprof.Labels("seed", strconv.Itoa(seed)), func(context.Context) { h = run(t, s) })
-	expected, unexpected := judge(s, h)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.runs++
-	if c.expected == nil {
-		c.expected = map[string][]int{}
-	}
-	for _, name := range expected {
-		c.expected[name] = append(c.expected[name], seed)
-	}
-	if c.finding == nil && len(unexpected) > 0 {
-		c.seed, c.finding = seed, &unexpected[0]
-	}
-	return h
-}
-
-func (c *campaign) failed() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.finding != nil
-}
-
-// report ends the test if there is a finding.
-func (c *campaign) report(t *testing.T) {
-	for _, name := range slices.Sorted(maps.Keys(c.expected)) {
-		t.Logf("expected failure in %d runs, first with seed %d: %s", len(c.expected[name]), c.expected[name][0], name)
-	}
-	if c.finding != nil {
-		t.Errorf("seed %d: %v\nTo run it again: make simulate SEED=%[1]d", c.seed, c.finding.violation)
-		if !*shrinks {
-			t.Fatal(c.finding)
-		}
-		t.Fatalf("shrunk: %v", shrink(t, c.seed, *c.finding))
-	}
-}
 
 // TestDefaultSeeds runs the first seeds, and then seeds that add pairs of options, until every pair that Open and New accept has run.
 func TestDefaultSeeds(t *testing.T) {
 	t.Parallel()
 	const plainSeeds = 30
-	var c campaign
+	c := newCampaign()
 	coverage := newCoverage()
 	try := func(seed int) bool {
 		return len(c.run(t, seed).refusals) == 0
@@ -88,7 +39,6 @@ func TestDefaultSeeds(t *testing.T) {
 		}
 	}
 	coverage.extend(try)
-	t.Logf("%d runs", c.runs)
 	c.report(t)
 	for _, pair := range coverage.missing() {
 		if accepted(t, pair) {
@@ -99,31 +49,43 @@ func TestDefaultSeeds(t *testing.T) {
 
 // TestSimulate is make simulate. Without flags it replays one fixed seed.
 func TestSimulate(t *testing.T) {
-	if *duration < 0 || *firstSeed < 0 {
-		t.Fatal("the duration and the seed must not be negative, as in: make simulate DURATION=30s SEED=4711")
+	if *duration < 0 || *seedCount < 0 || *firstSeed < 0 || *runLimit <= 0 {
+		t.Fatal("no flag may be negative, and the run limit must be positive, as in: make simulate DURATION=30s SEED=4711")
 	}
-	var c campaign
-	if *duration == 0 {
-		// The order of goroutines varies, so one run may not show the failure.
-		repeats := map[bool]int{false: 1, true: 100}[*firstSeed != 0]
-		for c.runs < repeats && !c.failed() {
-			c.run(t, max(*firstSeed, 1))
+	c := newCampaign()
+	switch {
+	case *duration > 0 || *seedCount > 0:
+		c.toleratesCosts = !*isStrict
+		c.search(t)
+	case *firstSeed > 0:
+		const maxRuns = 100 // the order of goroutines varies, so one run may not show the failure
+		for c.runs < maxRuns && !c.mustStop() {
+			c.run(t, *firstSeed)
 		}
-		t.Logf("seed %d: %d runs", max(*firstSeed, 1), c.runs)
-		c.report(t)
-		return
+	default:
+		c.run(t, 1)
 	}
-	first, workers, began := *firstSeed, runtime.GOMAXPROCS(0), time.Now()
-	if first == 0 {
-		first = 1 + rand.IntN(1<<30)
-	}
+	c.report(t)
+}
+
+// search runs consecutive seeds on all processors, until the flags -duration or -seeds end it.
+func (c *campaign) search(t *testing.T) {
+	first, workers, began := cmp.Or(*firstSeed, 1+rand.IntN(1<<30)), runtime.GOMAXPROCS(0), time.Now()
 	t.Logf("seeds from %d", first)
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // a run allocates much and keeps nothing
+
+	var taken atomic.Int64
+	next := func() (seed int, ok bool) {
+		n := int(taken.Add(1))
+		hasTime := *duration == 0 || time.Since(began) < *duration
+		hasSeeds := *seedCount == 0 || n <= *seedCount
+		return first + n - 1, hasTime && hasSeeds && !c.mustStop()
+	}
 	t.Run("workers", func(t *testing.T) {
 		for worker := range workers {
 			t.Run(fmt.Sprint(worker), func(t *testing.T) {
 				t.Parallel()
-				for seed := first + worker; time.Since(began) < *duration && !c.failed(); seed += workers {
+				for seed, ok := next(); ok; seed, ok = next() {
 					if *only == "" || hasAll(optionLists.Example(seed), strings.Split(*only, ",")) {
 						c.run(t, seed)
 					}
@@ -135,7 +97,6 @@ func TestSimulate(t *testing.T) {
 		t.Fatalf("no seed had an option that begins with %q: see dimensions in options.go, whose defaults do not count", *only)
 	}
 	t.Logf("%d runs, %.0f per second and core", c.runs, float64(c.runs)/time.Since(began).Seconds()/float64(workers))
-	c.report(t)
 }
 
 // hasAll reports whether each prefix begins the name of an option.

@@ -6,7 +6,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -15,7 +14,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"time"
 
@@ -62,18 +60,24 @@ func measure() error {
 		return err
 	}
 	fmt.Printf("seeds from %d\n\n%-56s %6s %7s %7s  %s\n", *seed, "fault", "runs", "time", "CPU", "violated guarantee")
-	control, err := search(binary, "none", *option, min(*limit, controlTime))
+	simulation := program(binary)
+	// The control is an ordinary search, which tolerates rare costs.
+	control, err := simulation.run(noFault, *seed, "-option="+*option, "-duration="+min(*limit, controlTime).String())
 	if err != nil {
 		return err
-	} else if control.guarantee != "" {
+	}
+	control.print(noFault)
+	if control.guarantee != "" {
 		return fmt.Errorf("the simulation fails without a planted fault, so fix that first:\n%s", control.output)
 	}
 	found := 0
 	for _, f := range selected {
-		r, err := search(binary, f.name, cmp.Or(*option, f.option()), *limit)
+		r, err := search(simulation.run, f.name, cmp.Or(*option, f.option()), *seed, *limit)
 		if err != nil {
 			return err
-		} else if r.guarantee != "" {
+		}
+		r.print(f.name)
+		if r.guarantee != "" {
 			found++
 		}
 	}
@@ -119,46 +123,4 @@ func build(dir string) (binary string, err error) {
 		return "", fmt.Errorf("the simulation does not compile with the faults of planted/faults.go: %w\n%s", err, output)
 	}
 	return binary, nil
-}
-
-// A result is the outcome of one search.
-type result struct {
-	runs      int
-	guarantee string // "" if none was violated
-	output    []byte
-}
-
-var (
-	runsLine      = regexp.MustCompile(`: (\d+) runs, `)
-	violationLine = regexp.MustCompile(`: seed \d+: "([^"]+)" is violated`)
-)
-
-// search runs the simulation with one fault until the first violation, and prints a row of the table.
-func search(binary, name, option string, limit time.Duration) (result, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), limit+time.Minute)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, binary, "-test.v", "-test.run", "^TestSimulate$", "-shrink=false",
-		"-option", option, "-duration", limit.String(), "-seed", strconv.Itoa(*seed))
-	cmd.Env = append(os.Environ(), switchVariable+"="+name)
-	began := time.Now()
-	r, err := interpret(cmd.CombinedOutput())
-	if err != nil {
-		return r, fmt.Errorf("the fault %q: %w", name, err)
-	}
-	cpu := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-	fmt.Printf("%-56s %6d %6.1fs %6.1fs  %s\n", name, r.runs, time.Since(began).Seconds(), cpu.Seconds(), cmp.Or(r.guarantee, "-"))
-	return r, nil
-}
-
-// interpret reads the output of TestSimulate. A crash or a hang is an error, because no check has found it.
-func interpret(output []byte, exit error) (r result, err error) {
-	runs, violation := runsLine.FindSubmatch(output), violationLine.FindSubmatch(output)
-	if runs == nil || (violation == nil) != (exit == nil) {
-		return r, errors.Join(exit, fmt.Errorf("the simulation ended without a verdict:\n%.4000s", output))
-	}
-	if r.output = output; violation != nil {
-		r.guarantee = string(violation[1])
-	}
-	r.runs, err = strconv.Atoi(string(runs[1]))
-	return r, err
 }

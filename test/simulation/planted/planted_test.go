@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 )
 
 const root = "../../.."
@@ -36,17 +37,50 @@ func TestAFaultThatDoesNotFitIsRefused(t *testing.T) {
 }
 
 func TestOnlyAViolationCountsAsFound(t *testing.T) {
-	const ran, violated = "x_test.go:1: 12 runs, 80 per second and core\n", `x_test.go:2: seed 7: "Fresh" is violated: ...`
+	const (
+		passed    = "x_test.go:1: no check has failed in 12 runs\n"
+		table     = "x_test.go:1: failed checks in 12 runs:\n"
+		violated  = `x_test.go:2: seed 7 (cost): "one load per key" is violated: ...` + "\n"
+		tolerated = `x_test.go:3: seed 7, not shrunk: "one load per key" is violated: ...` + "\n"
+	)
 	failed := errors.New("exit status 1")
-	if r, err := interpret([]byte(ran+violated), failed); err != nil || r.runs != 12 || r.guarantee != "Fresh" {
+	r, err := interpret([]byte(violated+table), failed)
+	if err != nil || r.runs != 12 || r.guarantee != "one load per key" || r.seed != 7 || !r.isCost {
 		t.Errorf("a violation: got %+v, %v", r, err)
 	}
-	if r, err := interpret([]byte(ran), nil); err != nil || r.runs != 12 || r.guarantee != "" {
-		t.Errorf("a survivor: got %+v, %v", r, err)
+	for _, output := range []string{passed, tolerated + table} {
+		if r, err := interpret([]byte(output), nil); err != nil || r.runs != 12 || r.guarantee != "" {
+			t.Errorf("a survivor: got %+v, %v", r, err)
+		}
 	}
-	for _, output := range []string{"panic: broken", ran + "panic: broken"} {
+	for _, output := range []string{"panic: broken", passed + "panic: broken", "no check has failed in 12 runs\nseed 7 has not ended"} {
 		if _, err := interpret([]byte(output), failed); err == nil {
 			t.Errorf("%q counts as a verdict", output)
+		}
+	}
+}
+
+func TestACostCountsOnlyIfTheFaultCausesIt(t *testing.T) {
+	const costlySeed, revealingSeed = 5, 9 // the first has a cost with and without the fault
+	for name, test := range map[string]struct {
+		limit time.Duration
+		want  string
+	}{
+		"the search goes on": {time.Minute, "due to the fault"},
+		"its time is over":   {time.Second, ""},
+	} {
+		run := func(fault string, seed int, _ ...string) (result, error) {
+			r := result{runs: 1, took: time.Second, isCost: true}
+			switch {
+			case seed <= costlySeed:
+				r.seed, r.guarantee = costlySeed, "unrelated"
+			case fault != noFault:
+				r.seed, r.guarantee = revealingSeed, "due to the fault"
+			}
+			return r, nil
+		}
+		if r, err := search(run, "a fault", "", 1, test.limit); err != nil || r.guarantee != test.want {
+			t.Errorf("%s: got %q, %v, want %q", name, r.guarantee, err, test.want)
 		}
 	}
 }
