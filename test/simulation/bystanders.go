@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"pgregory.net/rapid"
+
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
 // A bystander is another program's key. No call names it.
@@ -81,8 +83,14 @@ func drawOverflows(t *rapid.T, steps []step) []step {
 	return steps
 }
 
+// queueBytes replaces the size of the queue of pending deletions. A key of the real size would cost half of a search's
+// CPU time. This size still exceeds a message of the bus.
+const queueBytes = 4 << 20
+
+func init() { l2.DeletionLimit.Bytes = queueBytes }
+
 // unqueueableKey has more bytes than the queue of pending invalidations holds.
-var unqueueableKey = sync.OnceValue(func() string { return strings.Repeat("0", 64<<20) + "999" })
+var unqueueableKey = sync.OnceValue(func() string { return strings.Repeat("0", queueBytes) + "999" })
 
 // overflowQueue invalidates an item that does not fit into the queue of a node that is cut off.
 func (w *world) overflowQueue(n *node) {
