@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -57,7 +58,9 @@ func (m *computation) failed() bool { return m.err != nil && !errors.Is(m.err, n
 func checkDerivedError(h *history, r *read) string {
 	from, to := r.began.at, r.ended.at
 	computed := slices.ContainsFunc(h.computations, func(m *computation) bool {
-		return m.node == r.node && m.key == r.derivation() && m.overlaps(from, to) && (m.failed() && r.err != nil || r.stale && h.mayBeTainted(m))
+		mayShare := m.node == r.node && m.key == r.derivation() && m.overlaps(from, to)
+		abandoned := m.took() >= h.computeAbandonedAfter() && errors.Is(r.err, context.DeadlineExceeded)
+		return mayShare && (m.failed() && r.err != nil || abandoned || r.stale && h.mayBeTainted(m))
 	})
 	outage := h.affected(r.node, from, to, with(networkFaults, untrack)...)
 	switch {
@@ -98,8 +101,8 @@ func checkCoalesced(h *history) string {
 			continue
 		}
 		earlier := shared[i-1]
-		// A request-scoped load can hold a Compute past its Timeout. The cache abandons that Compute 100 ms later.
-		if h.config.RequestScoped && m.began.at >= earlier.began.at+2*h.config.LoadTimeout+100*ms {
+		// A request-scoped load can hold a Compute past its Timeout.
+		if h.config.RequestScoped && m.began.at >= earlier.began.at+h.computeAbandonedAfter() {
 			continue
 		}
 		if m.began.before(earlier.ended) && !h.mayOvertake(m, earlier) && !h.wasOvertaken(earlier, m.began) {

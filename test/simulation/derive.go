@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
@@ -43,10 +44,15 @@ func (d derivation) below() derivation {
 // derivedOf returns the index of the derived cache for a level.
 func derivedOf(level int) int { return min(level, 2) - 1 }
 
+func (s *settings) computeTimeout() time.Duration { return 2 * s.config.LoadTimeout }
+
+// computeAbandonedAfter is how long a call of Compute may run. Later, its readers get a timeout, whatever it returns.
+func (s *settings) computeAbandonedAfter() time.Duration { return s.computeTimeout() + 100*ms }
+
 func (w *world) openDerived(n *node, index int) error {
 	c, err := derived.New(n.client, derived.Config[derivation, int]{
 		Name:                      "derived " + strconv.Itoa(index),
-		Timeout:                   2 * w.config.LoadTimeout,
+		Timeout:                   w.computeTimeout(),
 		MaxConcurrentComputations: w.config.MaxConcurrentLoads,
 		Compute:                   func(ctx context.Context, key derivation) (int, error) { return w.compute(ctx, n.id, key) },
 	})
