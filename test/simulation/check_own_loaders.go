@@ -67,10 +67,14 @@ func checkJoinsLoad(h *history, r *read) string {
 // isRecentEnough reports whether a load of a read's node is certainly within the staleness bound of that read.
 // Without a lease, nothing proves that an older load is still current.
 func (h *history) isRecentEnough(l *load, r *read) bool {
-	fenced := slices.ContainsFunc(h.calls, func(c *call) bool {
+	return l.node == r.node && !h.fencedSince(l, r) && r.began.at+h.margin() < l.wanted()+h.options.MaxStaleness
+}
+
+// fencedSince reports whether the node of a read has made a fence since a load was asked for.
+func (h *history) fencedSince(l *load, r *read) bool {
+	return slices.ContainsFunc(h.calls, func(c *call) bool {
 		return c.node == r.node && (c.do == fence || c.do == request) && c.overlaps(l.wanted(), r.ended.at)
 	})
-	return l.node == r.node && !fenced && r.began.at+h.margin() < l.wanted()+h.options.MaxStaleness
 }
 
 func checkWarmSkips(_ *history, c *call) string {
