@@ -187,6 +187,37 @@ func TestReadersInTransactionsFillAHotKeyWithoutRedis(t *testing.T) {
 	})
 }
 
+// A key of a batch waits for an older load, which ends during the query of the batch's other key. The first key's own
+// query then races with the reader's decision to make an unshared load, so the test has several rounds.
+func TestBatchInATransactionQueriesEachKeyOnce(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		var queries atomic.Int64 // without those that are cancelled at their start
+		cache := NewCache(t, nearcachetest.NewClient(t, nearcache.Options{}), nearcache.Config[string]{
+			Load: func(ctx context.Context, key string) (string, error) {
+				row, err := new(database).load(ctx, key)
+				if err == nil {
+					queries.Add(1)
+				}
+				return row, err
+			},
+		})
+		framework(inTransaction).want(t, cache, "another", "a0") // the node learns what the loader reads
+		for _, key := range Numbered("a", 50) {
+			queries.Store(0)
+			var older sync.WaitGroup
+			older.Go(func() { frameworks["immutable"].want(t, cache, key, "a0") })
+			time.Sleep(queryTime / 2)
+			ctx, end := inTransaction(t, "a")
+			rows, err := cache.GetMany(ctx, []string{key, key + " other"}, nearcache.Fresh())
+			end()
+			older.Wait()
+			if n := queries.Load(); err != nil || len(rows) != 2 || n != 3 {
+				t.Fatalf("got %v, %v after %d queries, want one of the older load and two of the batch", rows, err, n)
+			}
+		}
+	})
+}
+
 // A reader in a transaction makes an unshared load in place of a wait, whether or not the node knows its loader yet.
 func TestOwnQueryInATransactionIsAnOwnLoad(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
