@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,40 +14,31 @@ const (
 	maxLoadsAwaited = 3
 	// refreshDelay is how soon after a read of a due item its refresh must start.
 	refreshDelay = 100 * ms
-	// parallelRefreshes is how many refreshes of a cache run at a time: see docs/expiry.md#refreshes.
-	parallelRefreshes = 16
 )
 
 // awaited returns how few loads of the item explain the time that a read took. Other loads ran beside those, or during the read's round trips.
 func (h *history) awaited(r *read) (n int) {
 	// The read does not wait for other nodes while they load without a lease, or while it queues for a slot.
 	leasesWork := h.redis && h.calm(r.began.at, r.ended.at)
-	queued := h.queuedAt(r)
 	loads := lists.Filter(h.items[r.item].loads, func(l *load) bool {
 		// Under a limit, it may still have waited for the lease that it met at its start.
 		metLease := l.began.before(r.began) && l.ended.at <= r.ended.at
 		visible := l.node == r.node || leasesWork && (h.config.MaxConcurrentLoads == 0 || metLease)
-		// Nested loads come first in the queue. So do earlier reads of a Tagged, which under other generations are reads of other keys.
-		// A read reaches the queue once it has its generations, so one that began a moment later may be earlier there.
-		ahead := h.config.MaxConcurrentLoads > 0 && l.caller != nil &&
-			(l.caller.inner && !r.inner || h.tagged && l.caller.began.at <= queued+h.margin() && l != h.loadOf(r))
-		return l.shared() && !ahead && l.took() > 0 && visible && l.began.before(r.ended)
+		return l.shared() && l.took() > 0 && visible && l.began.before(r.ended)
 	})
-	waits := slices.Concat(h.orphanedLeases(r), h.restoredLeases(r), lists.Map(loads, func(l *load) span { return l.span }))
-	slices.SortFunc(waits, func(a, b span) int { return a.began.order - b.began.order })
 	explained := r.began.at
-	for _, l := range waits {
+	for _, l := range loads {
 		if l.began.before(r.began) {
 			explained = max(explained, l.ended.at)
 		}
 	}
-	for i, first := range waits {
+	for i, first := range loads {
 		if min(first.ended.at, r.ended.at) <= explained {
 			continue
 		}
 		// The next wait begins within a few round trips. It is for whichever load lasts longest.
 		latest := max(explained, first.began.at) + h.margin()
-		for _, l := range waits[i:] {
+		for _, l := range loads[i:] {
 			if l.began.at <= latest {
 				explained = max(explained, l.ended.at)
 			}
@@ -56,44 +46,6 @@ func (h *history) awaited(r *read) (n int) {
 		n++
 	}
 	return n
-}
-
-// queuedAt returns when a read asks for a slot. It first waits for its node's running load, which may be too old.
-func (h *history) queuedAt(r *read) time.Duration {
-	queued := r.began.at
-	for _, l := range h.items[r.item].loads {
-		if l.node == r.node && l.began.before(r.began) {
-			queued = max(queued, l.ended.at)
-		}
-	}
-	return queued
-}
-
-// orphanedLeases returns the leases on a read's item whose holders have lost Redis during their loads.
-// A read waits until such a lease expires or its holder returns, whatever other reads load. With a deadline, it waits
-// only until half its time is over and the holder is unresponsive.
-func (h *history) orphanedLeases(r *read) (leases []span) {
-	if !h.redis {
-		return nil
-	}
-	for _, l := range h.items[r.item].loads {
-		if !l.shared() || l.node == r.node || r.ended.before(l.began) {
-			continue
-		}
-		for _, e := range h.events {
-			losesRedis := e.node == l.node && slices.Contains(with(dataStalls, cut), e.do)
-			if losesRedis && l.overlaps(e.began.at-h.margin(), e.began.at+h.margin()) {
-				lease := l.span
-				lease.ended.at = min(e.ended.at, e.began.at+h.leaseTTL())
-				if r.limit != 0 {
-					silent := e.began.at + silentAfter + r.limit/20 // the reader looks after each twentieth of its time
-					lease.ended.at = min(lease.ended.at, max(r.began.at+r.limit/2, silent))
-				}
-				leases = append(leases, lease)
-			}
-		}
-	}
-	return leases
 }
 
 func checkConvoy(h *history, r *read) string {
@@ -104,57 +56,10 @@ func checkConvoy(h *history, r *read) string {
 	if h.redis { // each write may end the lease of a load that the read waits for
 		limit += h.writesWithin(r.item, r.began.at, r.ended.at)
 	}
-	for _, e := range h.events {
-		if e.do != untrack && slices.Contains(evictions, e.do) && e.overlaps(r.began.at, r.ended.at) {
-			limit++
-		}
-	}
-	for _, l := range h.items[r.item].loads { // after a load that has ended with its caller, the others start over
-		starter := cmp.Or(l.transaction, l.caller)
-		dropped := h.endsWithCaller(l) && l.outcome == failed && starter != r.call && h.ranOutOfTime(starter)
-		if dropped && l.node == r.node && l.overlaps(r.began.at, r.ended.at) {
-			limit++
-		}
-	}
-	if h.mayLoseLeader(r) {
-		limit++
-	}
-	if h.metFailedBatch(r) {
-		limit += 2 // it starts over once: another node's lease, and its own load
-	}
 	if n := h.awaited(r); n > limit {
 		return fmt.Sprintf("it waited for %d loads, one after another", n)
 	}
 	return ""
-}
-
-// metFailedBatch reports whether a loader call with several keys has failed on the node of a read that waited.
-func (h *history) metFailedBatch(r *read) bool {
-	return slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
-		endedMeanwhile := r.began.before(l.ended) && l.ended.before(r.ended)
-		return l.node == r.node && len(l.rows) > 1 && l.outcome == failed && endedMeanwhile
-	})
-}
-
-// mayLoseLeader reports whether a read may have joined the flight of a request-scoped call that left before it could
-// load the item. The read then starts over, as it does when that call leaves during its load.
-func (h *history) mayLoseLeader(r *read) bool {
-	return h.config.RequestScoped && slices.ContainsFunc(h.calls, func(c *call) bool {
-		leftMeanwhile := h.ranOutOfTime(c) && r.began.before(c.ended) && c.ended.before(r.ended)
-		if c.node != r.node || !leftMeanwhile {
-			return false
-		}
-		asked := slices.ContainsFunc(c.reads, func(other *read) bool { return other.item == r.item })
-		loaded := slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool { return l.caller == c })
-		return asked && !loaded
-	})
-}
-
-// ranOutOfTime reports whether a call returned because of its context. FailSafe answers shortly before the deadline.
-func (h *history) ranOutOfTime(c *call) bool {
-	const maxReserve = 20 * ms // of the caller's time, in which FailSafe answers
-	lastMoment := c.deadline - min(c.deadline/10, maxReserve)
-	return c.left || h.config.FailSafe.MaxAge > 0 && c.deadline != 0 && c.took() >= lastMoment
 }
 
 // checkSingleLoad looks for a load of an item that another load had stored.
@@ -185,15 +90,9 @@ func (h *history) needlessLoads() (all []repetition) {
 	}
 	for _, i := range h.sortedItems() {
 		loads := lists.Filter(h.items[i].loads, func(l *load) bool { return l.shared() && !h.mayBeExtra(l, i) })
-		stored := 0 // with NoMarkers, the overlapping load that ends first stores its value, and so starts the TTL
 		for n := 1; n < len(loads); n++ {
-			first, second := loads[n-1], loads[n]
-			if h.makesNeedless(first, second, i) && h.makesNeedless(loads[stored], second, i) {
+			if first, second := loads[n-1], loads[n]; h.makesNeedless(first, second, i) {
 				all = append(all, repetition{i, first, second})
-			}
-			races := h.mayRepeatUnmarked(first, second) && second.wanted() <= first.ended.at+h.margin()
-			if !races || second.ended.before(loads[stored].ended) {
-				stored = n
 			}
 		}
 	}
@@ -211,66 +110,19 @@ func (h *history) makesNeedless(first, second *load, i item) bool {
 	}
 	// After a load that stored nothing, each waiting node may load without a lease.
 	unstored := func(l *load) bool {
-		return (!h.storable(l, i) || h.tiedWithCaller(l)) && l.overlaps(first.began.at-h.aftermath(), second.began.at)
+		return !h.storable(l, i) && l.overlaps(first.began.at-h.aftermath(), second.began.at)
 	}
-	// A write can leave a load without a lease. It stays without one, however long it then waits for a slot.
-	writesFrom := min(first.began.at-h.leaseTTL(), first.wanted())
 	switch {
 	case second.began.at > first.ended.at+ttl-h.margin(), !h.calm(min(first.wanted(), second.wanted()), second.began.at), h.touched(i):
 		return false
-	case h.mayMeetUnusedLease(first, i), h.mayMeetUnusedLease(second, i), h.mayRepeatUnmarked(first, second):
+	case h.mayRepeatUnmarked(first, second):
 		return false
-	case h.mayBeDiscardedRefresh(first):
-		return false
-	case !h.redis && (h.passedInQueue(first, second) || h.mayReplaceGeneration(first, second)):
-		return false
-	case h.writesWithin(i, writesFrom, second.began.at) > 0, slices.ContainsFunc(h.items[i].loads, unstored):
+	case h.writesWithin(i, first.began.at-h.leaseTTL(), second.began.at) > 0, slices.ContainsFunc(h.items[i].loads, unstored):
 		return false
 	}
-	// Without Redis only L1 keeps the result. A read may miss just before the fill, a read with a bound loads, and an invalidation of another key may
-	// cost the fill.
-	missedFill := second.began.at == first.ended.at || second.caller != nil && second.caller.began.at == first.ended.at
-	return h.redis || first.node == second.node && !missedFill && !slices.ContainsFunc(h.calls, func(c *call) bool {
+	// Without Redis only L1 keeps the result. A read with a bound loads, and an invalidation of another key may cost the fill.
+	return h.redis || first.node == second.node && !slices.ContainsFunc(h.calls, func(c *call) bool {
 		return c.began.before(second.began) && (len(c.writes) > 0 || !c.ordinary())
-	})
-}
-
-// mayBeDiscardedRefresh reports whether a refresh has run in the background while the tracking table was full. Redis
-// then invalidates unchanged keys, and any invalidation discards a refresh.
-func (h *history) mayBeDiscardedRefresh(l *load) bool {
-	refreshes := h.config.RefreshAhead > 0 || h.config.StaleWhileRevalidate > 0
-	inBackground := l.caller == nil || l.caller.ended.at < l.ended.at
-	return refreshes && inBackground && h.mayBeCrowdedOut(l.node, l.began.at, l.ended.at)
-}
-
-// tiedWithCaller reports whether a load that must end with its caller has returned at the instant at which that caller
-// left. The cancellation may have come first, and then the result is discarded.
-func (h *history) tiedWithCaller(l *load) bool {
-	starter := cmp.Or(l.transaction, l.caller)
-	return h.endsWithCaller(l) && starter != nil && starter.left && starter.ended.at == l.ended.at
-}
-
-// mayMeetUnusedLease reports whether a load has waited while a request-scoped read on another node ran out of time.
-// That read may have given up a lease before its loader began, which counts as a load that stored nothing.
-func (h *history) mayMeetUnusedLease(l *load, i item) bool {
-	return h.redis && slices.ContainsFunc(h.items[i].reads, func(r *read) bool {
-		scoped := h.config.RequestScoped || h.onTransaction(r.call)
-		return scoped && r.left && r.node != l.node && l.wanted()-h.margin() <= r.ended.at && r.ended.at <= l.began.at
-	})
-}
-
-// passedInQueue reports whether a loader's read and another read have wanted an item at the same time, under a limit.
-// The loader's read joins no other read, and without Redis no lease tells the later one of the result.
-func (h *history) passedInQueue(first, second *load) bool {
-	nested := first.caller != nil && first.caller.ofLoader() || second.caller != nil && second.caller.ofLoader()
-	return h.config.MaxConcurrentLoads > 0 && nested && second.wanted() <= first.ended.at
-}
-
-// mayReplaceGeneration reports whether a loader has read a Tagged between two loads of that cache. Such a read needs a
-// new watermark, and without Redis a generation that no watermark confirms is replaced.
-func (h *history) mayReplaceGeneration(first, second *load) bool {
-	return h.tagged && h.requiresBus() && slices.ContainsFunc(h.calls, func(c *call) bool {
-		return c.ofLoader() && c.node == second.node && c.cache == second.cache && c.overlaps(first.wanted(), second.began.at)
 	})
 }
 
@@ -423,10 +275,7 @@ func checkRefresh(h *history, r *read) string {
 	if h.onTransaction(r.call) || h.lacksLoader(r.step) { // it leaves the refresh to other readers
 		return ""
 	}
-	if h.config.RequestScoped && (r.keys > 0 || h.mayJoinBatchFetch(r)) { // a batch makes only one refresh inside its call
-		return ""
-	}
-	if h.config.RequestScoped && (r.left || r.expired()) && r.took() <= h.margin() { // it has left before the loader could begin
+	if h.config.RequestScoped && r.keys > 0 { // a batch makes only one refresh inside its call
 		return ""
 	}
 	var life lifetime
@@ -449,26 +298,12 @@ func checkRefresh(h *history, r *read) string {
 	}
 	end := life.ended.at + life.longest
 	due := end - time.Duration(share*float64(end-fetched))
-	// A failed refresh keeps its lock, also if the item is written meanwhile. A node that finds the lock taken pauses for a quarter of the window.
-	pause := h.leaseTTL() + (time.Duration(share*float64(life.longest))+stale)/4
-	loadsOrPauses := func(other *load) bool {
-		return other != l && other.overlaps(life.began.at, until) || (other.outcome != succeeded || other.staleInput) && other.overlaps(r.began.at-pause, until)
-	}
-	if r.began.at < due+refreshDelay || r.began.at > life.ended.at+life.shortest+stale-refreshDelay || slices.ContainsFunc(h.items[r.item].loads, loadsOrPauses) {
+	isDue := due+refreshDelay <= r.began.at && r.began.at <= life.ended.at+life.shortest+stale-refreshDelay
+	reloads := func(other *load) bool { return other != l && other.overlaps(life.began.at, until) }
+	if !isDue || slices.ContainsFunc(h.items[r.item].loads, reloads) {
 		return ""
 	}
-	if len(lists.Filter(h.loads, func(l *load) bool { return l.overlaps(r.began.at, until) })) >= parallelRefreshes {
-		return "" // it waits for its turn, also behind refreshes whose lock another node gets
-	}
 	return fmt.Sprintf("the item was due at %v, and no refresh began", due)
-}
-
-// mayJoinBatchFetch reports whether a read may have waited for the fetch of a batch, which then has the refresh.
-func (h *history) mayJoinBatchFetch(r *read) bool {
-	return r.took() > 0 && slices.ContainsFunc(h.items[r.item].reads, func(batch *read) bool {
-		fetches := batch.began.before(r.ended) && r.began.at <= min(batch.began.at+h.margin(), batch.ended.at)
-		return batch.keys > 0 && batch.node == r.node && fetches
-	})
 }
 
 // checkEarlyRefresh is checkSingleLoad for a value that Set has stored: no load may come before the refresh point of the value's own TTL.
@@ -534,49 +369,6 @@ func (h *history) mayBeCrowdedOut(node int, from, to time.Duration) bool {
 	})
 }
 
-// mayOutdateAbsence reports whether a read has found a not-found result without a registration, which may not last from
-// one time to another. It ends with the staleness bound and with a fence, and a stricter read evicts it.
-func (h *history) mayOutdateAbsence(r *read, from, to time.Duration) bool {
-	if r.found || h.sourced() || !h.tracksKeys(r.node) {
-		return false
-	}
-	fetched := from
-	for _, earlier := range h.items[r.item].reads { // L1 may hold the not-found result since an earlier read
-		if earlier.node == r.node && earlier.overlaps(from-h.options.MaxStaleness, from) {
-			fetched = min(fetched, earlier.began.at)
-		}
-	}
-	return to+h.margin() >= fetched+h.options.MaxStaleness || slices.ContainsFunc(h.calls, func(c *call) bool {
-		strict := c.do == fence || c.do == request || c.mayBeStrict() || c.ofLoader() || c.bypassed != 0
-		return c.node == r.node && strict && c.overlaps(fetched, to)
-	})
-}
-
-// lostRefreshLock reports whether a read may have tried to refresh its item, while another node was just ahead.
-// Under RequestScoped the reader waits for that attempt, which can end before the winner's load begins.
-// That load never begins if the winner's time ends first.
-// A winner whose load has failed keeps its lock for the TTL of a lease.
-func (h *history) lostRefreshLock(r *read) bool {
-	refreshesInline := h.config.RequestScoped && h.config.RefreshAhead > 0
-	winnerLeft := slices.ContainsFunc(h.items[r.item].reads, func(winner *read) bool {
-		rival := winner.node != r.node && winner.err == nil && winner.value == r.value
-		return rival && h.leftRefresh(winner) && winner.overlaps(r.began.at-h.margin(), r.ended.at)
-	})
-	return winnerLeft || refreshesInline && slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
-		keepsRight := l.outcome == failed && l.ended.before(r.began) && r.began.at <= l.began.at+h.leaseTTL()
-		return keepsRight || l.node != r.node && l.overlaps(r.ended.at, r.ended.at+h.margin())
-	})
-}
-
-// leftRefresh reports whether a read's time ended while it refreshed a due item inside its call.
-// The loader may not have begun by then.
-func (h *history) leftRefresh(r *read) bool {
-	_, ttl := h.ttl()
-	due := h.heldUntil(r) - time.Duration(h.config.RefreshAhead*float64(ttl)) - h.margin()
-	refreshesInline := h.config.RequestScoped && h.config.RefreshAhead > 0 && r.began.at >= due
-	return refreshesInline && r.deadline != 0 && r.took() >= r.deadline
-}
-
 // checkHit expects a hit after an earlier read has fetched the item while nothing changed. A hit takes no virtual time.
 func checkHit(h *history, r *read) string {
 	single := func(r *read) bool {
@@ -601,29 +393,20 @@ func checkHit(h *history, r *read) string {
 	if fetch == nil || fetch.value != r.value || !h.calm(warmup.began.at, r.ended.at) || h.tagged && h.config.LocalTTL < h.config.TTL {
 		return ""
 	}
-	if r.began.at < h.keptBy(fetch) || r.ended.at > h.heldUntil(r) || h.mayBeCrowdedOut(r.node, warmup.began.at, r.ended.at) {
+	if r.ended.at > h.heldUntil(r) {
 		return ""
 	}
-	// The push of an expiry costs the fill of the not-found result. Invalidations of other keys may cost a fill, too.
+	// Invalidations of other keys may cost a fill.
 	from := fetch.began.at - h.margin()
-	busy := !r.found && h.mayExpire(r.item, fetch.began.at, fetch.ended.at) ||
-		slices.ContainsFunc(h.loads, func(l *load) bool { return l.overlaps(from, r.ended.at) }) ||
+	busy := slices.ContainsFunc(h.loads, func(l *load) bool { return l.overlaps(from, r.ended.at) }) ||
 		slices.ContainsFunc(h.calls, func(c *call) bool { return len(c.writes) > 0 && c.overlaps(from-h.leaseTTL(), r.ended.at) })
 	ttl := h.config.LocalTTL
 	if !r.found {
 		ttl = min(ttl, h.config.NegativeTTL)
-		for _, earlier := range h.items[r.item].reads { // the fetch of a Tagged may have been for the generations alone
-			if h.tagged && earlier.node == r.node && earlier.ended.at > fetch.began.at-ttl {
-				from = min(from, earlier.began.at-h.margin())
-			}
-		}
 	} else if h.config.Entry != nil {
 		ttl = min(ttl, h.jittered(h.expiry(r.value)-fetch.began.at))
 	}
-	if h.mayOutdateAbsence(r, fetch.began.at, r.ended.at) {
-		return ""
-	}
-	if busy || r.ended.at > from+ttl || h.lostRefreshLock(r) || h.leftRefresh(r) {
+	if busy || r.ended.at > from+ttl {
 		return ""
 	}
 	return fmt.Sprintf("it asked Redis, although %v had fetched the item", fetch.call)
@@ -641,13 +424,9 @@ func checkCommands(h *history, c *call) string {
 	if c.inner || !h.alone(c) {
 		return ""
 	}
-	n, counted := 0, lists.Map(c.items(), func(i item) string { return prefixOf(i.cache) + keysOf([]item{i})[0] })
+	n := 0
 	for _, m := range h.commands[c.node] {
-		switch {
-		case !c.began.before(m.moment) || !m.before(c.ended):
-		case m.tombstoneOf != "" && h.tracksKeys(c.node) && !slices.Contains(counted, m.tombstoneOf):
-			counted = append(counted, m.tombstoneOf) // FailSafe reads it once in the background when another item expires
-		default:
+		if c.began.before(m.moment) && m.before(c.ended) {
 			n++
 		}
 	}

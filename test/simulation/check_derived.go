@@ -105,7 +105,7 @@ func checkCoalesced(h *history) string {
 		if h.config.RequestScoped && m.began.at >= earlier.began.at+h.computeAbandonedAfter() {
 			continue
 		}
-		if m.began.before(earlier.ended) && !h.mayOvertake(m, earlier) && !h.wasOvertaken(earlier, m.began) {
+		if m.began.before(earlier.ended) && !h.mayOvertake(m, earlier) {
 			return fmt.Sprintf("node %d computed %+v %v and %v", m.node, m.key, earlier.span, m.span)
 		}
 	}
@@ -117,14 +117,6 @@ func (h *history) mayOvertake(m, earlier *computation) bool {
 	return m.caller.within != nil && slices.ContainsFunc(h.computations, func(nested *computation) bool {
 		isInput := nested.node == m.node && nested.key.Level == m.key.Level-1
 		return isInput && nested.overlaps(earlier.began.at, m.began.at)
-	})
-}
-
-// wasOvertaken reports whether another computation has replaced one before a moment. No reader can join it after that.
-func (h *history) wasOvertaken(m *computation, by moment) bool {
-	return slices.ContainsFunc(h.computations, func(other *computation) bool {
-		between := m.began.before(other.began) && other.ended.before(by)
-		return other.node == m.node && other.key == m.key && between && h.mayOvertake(other, m)
 	})
 }
 
@@ -145,88 +137,16 @@ func (h *history) undisturbed(series []*computation) bool {
 	first := series[0]
 	from, to := first.began.at, series[len(series)-1].began.at
 	bypasses := slices.ContainsFunc(h.calls, func(c *call) bool { return c.node == first.node && c.bypassed != 0 && c.overlaps(from-h.margin(), to) })
-	// A Tagged cannot locate an item whose write has failed. So its node evicts the generations, which other items share.
-	// On a bus, a node's first write under a generation announces it, so all nodes evict it.
-	evicts := h.of(first.key.Cache).tagged && slices.ContainsFunc(h.calls, func(c *call) bool {
-		return c.node == first.node && c.overlaps(from-h.leaseTTL(), to) && slices.ContainsFunc(c.writes, func(w *write) bool { return w.acked == never }) ||
-			h.requiresBus() && c.overlaps(from-h.margin()-pushDelay, to) && h.mayAnnounce(c, first.key)
-	})
-	harmful := slices.Clone(disturbances) // with late pushes, for which no read waits
-	if first.key.Cache == mirrored {
-		harmful = append(harmful, overfillMirror)
-	}
 	// A fault shows for another MaxStaleness: L1 keeps a load that Redis did not store, and only the next heartbeat measures the link again.
-	since := from - h.options.MaxStaleness
-	for _, l := range h.loads {
-		if l.node == first.node && l.overlaps(from-h.options.MaxStaleness, to) {
-			since = min(since, l.wanted())
-		}
-	}
-	switched := h.affected(first.node, from, to, bypassCache, bypassFleet, bypassByClock)
-	if !h.redis || h.degraded() || h.affected(everyNode, since, to, harmful...) || bypasses || evicts || switched {
-		return false
-	}
-	if h.mayRememberCold(series[1], first) || h.mayBeCrowdedOut(first.node, from, to) || h.loadsBesideUnmarked(series) {
+	if !h.redis || h.degraded() || !h.calm(from-h.options.MaxStaleness, to) || bypasses || h.loadsBesideUnmarked(series) {
 		return false
 	}
 	for _, m := range series[:len(series)-1] {
-		unusable := m.failed() || h.endedWithReader(m)
-		if unusable || slices.ContainsFunc(m.input.reads, func(r *read) bool { return !h.lasts(r, first, to) }) {
+		if m.failed() || slices.ContainsFunc(m.input.reads, func(r *read) bool { return !h.lasts(r, first, to) }) {
 			return false
 		}
 	}
 	return true
-}
-
-// endedWithReader reports whether a request-scoped computation lasted until its reader's deadline. Its result may then
-// be incomplete, so it is not cached.
-func (h *history) endedWithReader(m *computation) bool {
-	reader := m.caller.outermost()
-	return h.config.RequestScoped && reader.deadline != 0 && m.ended.at >= reader.began.at+reader.deadline
-}
-
-// mayRememberCold reports whether the outermost read of m had read a lower value before a cold computation ended. A read
-// computes each value once, so m may get that result again. The result was not cached, so that of m is not cached
-// either.
-func (h *history) mayRememberCold(m, cold *computation) bool {
-	return slices.ContainsFunc(h.calls, func(c *call) bool {
-		lower := c.level > 0 && c.level < m.key.Level
-		return lower && c.outermost() == m.caller.outermost() && c.began.before(cold.ended) && !c.descendsFrom(m)
-	})
-}
-
-// mayAnnounce reports whether a call may be its node's first write under a generation that a derived value rests on.
-func (h *history) mayAnnounce(c *call, value derivation) bool {
-	if !slices.Contains(writeActions, c.do) || c.cache != value.Cache && !h.nested {
-		return false
-	}
-	announced := h.announcedTags(c, value.Cache)
-	if len(announced) == 0 {
-		return true // one generation is common to all items
-	}
-	return slices.ContainsFunc(c.tags(), func(tag string) bool {
-		return slices.Contains(value.step().tags(), tag) && !slices.Contains(announced, tag)
-	})
-}
-
-// announcedTags returns the tags of a cache whose present generations the node of a call has certainly announced.
-func (h *history) announcedTags(c *call, cache int) (tags []string) {
-	for _, earlier := range h.calls {
-		ofCache := slices.Contains([]action{set, update, remove, invalidate}, earlier.do)
-		if earlier.node != c.node || !ofCache || h.affected(everyNode, earlier.began.at, c.ended.at, evictions...) {
-			continue
-		}
-		for _, w := range earlier.writes {
-			if w.item.cache == cache && w.acked.before(c.began) {
-				tags = append(tags, tagOf(w.item.key))
-			}
-		}
-	}
-	return tags
-}
-
-func (s step) tags() []string {
-	return lists.Map(s.items(), func(i item) string { return tagOf(i.key) })
 }
 
 // lasts reports whether an input certainly stays valid on its node, from the end of a computation until some time.
@@ -239,19 +159,12 @@ func (h *history) lasts(r *read, first *computation, until time.Duration) bool {
 		return !h.mayExpire(r.item, from, until)
 	}
 	reloaded := slices.ContainsFunc(t.loads, func(l *load) bool {
-		// A node evicts what it has stored once more at the reply. Without latency, a whole computation can fit between the push and that.
-		foreign := l.began.at < from || h.latency == 0 && l.node == r.node && !l.caller.descendsFrom(first)
-		late := l.ended.at > first.ended.at || foreign && l.ended.at > from-h.margin()
-		// L1 keeps the not-found result of a load without markers for MaxStaleness, and nothing would invalidate it.
-		unstored := l.node == r.node && h.unmarked(l.node) && !r.found && l.overlaps(from-h.options.MaxStaleness, until)
-		return unstored || l.overlaps(from-h.leaseTTL(), until) && (!h.storable(l, r.item) || late)
+		late := l.ended.at > first.ended.at || l.began.at < from && l.ended.at > from-h.margin()
+		return l.overlaps(from-h.leaseTTL(), until) && (!h.storable(l, r.item) || late)
 	})
 	ttl := h.config.LocalTTL
 	if !r.found {
 		ttl = min(ttl, h.config.NegativeTTL)
-	}
-	if h.mayOutdateAbsence(r, from, until) {
-		return false
 	}
 	for _, c := range h.calls { // L1 may hold the inputs since earlier reads
 		if c.node == r.node && c.cache == r.cache && c.ended.at > first.began.at-ttl {

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -83,26 +82,12 @@ func (h *history) mayRepeatUnmarked(first, second *load) bool {
 	if !h.unmarked(first.node) && !h.unmarked(second.node) {
 		return false
 	}
-	fetchedBeforeStore := h.earliestFetch(second) <= first.ended.at+h.margin()
+	fetchedBeforeStore := second.wanted() <= first.ended.at+h.margin()
 	if first.node != second.node || second.caller == nil {
 		return fetchedBeforeStore || second.caller == nil
 	}
 	couldNotJoin := !second.began.before(first.ended)
 	return fetchedBeforeStore && couldNotJoin
-}
-
-// earliestFetch returns when the keys of a load may have been fetched. Its caller may have taken a key over from the
-// queue of a batch that was still running.
-func (h *history) earliestFetch(l *load) time.Duration {
-	fetched := l.wanted()
-	for i := range l.rows {
-		for _, r := range h.items[i].reads {
-			if r.node == l.node && r.keys > 1 && r.ended.at >= l.began.at {
-				fetched = min(fetched, r.began.at)
-			}
-		}
-	}
-	return fetched
 }
 
 // loadsBesideUnmarked reports whether an input of a series of computations had a further load beside one without a lease.

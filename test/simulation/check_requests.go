@@ -55,23 +55,6 @@ func checkScoped(h *history) string {
 	return ""
 }
 
-// revealsTransaction reports whether a background load has looked for its caller's transaction before the node knew
-// that its loader does so. Such a load gets nil, and is discarded.
-func (h *history) revealsTransaction(l *load) bool {
-	missedTransaction := l.caller != nil && h.onTransaction(l.caller) && l.transaction == nil
-	return missedTransaction && (!h.knowsTransaction(l.caller) || h.onlyFailedBefore(l.caller))
-}
-
-// onlyFailedBefore reports whether the source has failed every earlier load of a read's cache and node. A node does not
-// predict the lookups of its next load from those of a failed one.
-func (h *history) onlyFailedBefore(c *call) bool {
-	return !slices.ContainsFunc(h.loads, func(l *load) bool {
-		isEarlier := l.node == c.node && l.cache == c.cache && l.began.before(c.began)
-		hasFailed := l.outcome == failed && !h.cancelledEarly(l) && l.ended.before(c.began)
-		return isEarlier && !hasFailed
-	})
-}
-
 // mayLoadForTransaction reports whether a load in a transaction has met another call or load of its item.
 // A batch that meets another call's load of one key loads all its remaining keys without a lease.
 func (h *history) mayLoadForTransaction(l *load, i item) bool {

@@ -78,12 +78,6 @@ func awaitLoads(n int) func(*history, []*read) {
 	}
 }
 
-// besideDeparture has node 0 load a:0, while a second request-scoped read begins and is cancelled.
-func besideDeparture(second step) scenario {
-	second.after, second.do, second.deadline, second.cancel = 10*ms, getItem, 10*ms, true
-	return scenario{[]string{"RequestScoped"}, []step{{do: getItem}, second}}
-}
-
 func slowRead(n int) func(*history, []*read) {
 	return func(_ *history, reads []*read) { reads[n].ended.at += 100 * ms }
 }

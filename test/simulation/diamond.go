@@ -2,7 +2,6 @@ package simulation
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -63,11 +62,6 @@ func (c *call) outermost() *call {
 	return c
 }
 
-// descendsFrom reports whether a computation has made the call, itself or through nested ones. c may be nil.
-func (c *call) descendsFrom(m *computation) bool {
-	return c != nil && c.within != nil && (c.within == m || c.within.caller.descendsFrom(m))
-}
-
 // judged returns the read as the checks see it. A nested read of a derived value may share any computation of its outermost read,
 // so it counts as having begun with that.
 func (r *read) judged() *read {
@@ -109,34 +103,9 @@ func checkComputedOnce(h *history) string {
 		if c.strict() && h.mayBeTainted(same[0]) {
 			most *= 2
 		}
-		if len(same) > most+h.retriesAfter(same[:len(same)-1], c)+cancelledWith(same[:len(same)-1], c) {
+		if len(same) > most {
 			return fmt.Sprintf("%v computed %+v %v", c, m.key, lists.Map(same, func(m *computation) span { return m.span }))
 		}
 	}
 	return ""
-}
-
-// cancelledWith returns 1 if a computation was cancelled as its outermost read gave up, and otherwise 0. Another
-// computation of that read may go on without a reader, and then needs the cancelled value again.
-// The error need not show the cancellation, because a batch may return the earlier failure of another key.
-func cancelledWith(earlier []*computation, outermost *call) int {
-	cancelled := lists.Filter(earlier, func(m *computation) bool {
-		return m.err != nil && outermost.expired() && m.ended.at == outermost.ended.at
-	})
-	return min(len(cancelled), 1)
-}
-
-// maxRetries is how often a read computes again after a timeout that may be another caller's.
-const maxRetries = 2
-
-// retriesAfter counts the computations that a read may repeat. A request-scoped computation inherits its reader's
-// deadline, so any earlier timeout may be that of another caller. Only the outermost read retries.
-func (h *history) retriesAfter(earlier []*computation, outermost *call) int {
-	if !h.config.RequestScoped || outermost.deadline == 0 {
-		return 0
-	}
-	timedOut := lists.Filter(earlier, func(m *computation) bool {
-		return m.caller == outermost && errors.Is(m.err, context.DeadlineExceeded)
-	})
-	return min(len(timedOut), maxRetries)
 }

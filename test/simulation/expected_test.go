@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// An expectedFailure is a known fault of the library. Its signature must be narrow, so that it hides no other fault. Its scenario must show the fault
-// in every order of goroutines. When the fault is fixed, move the scenario to regressions and delete the rest.
+// An expectedFailure is a known fault of the library. Its signature must be narrow, so that it hides no other fault.
+// A rare cost has no signature, because a search tolerates it. Its scenario must show the fault in every order of
+// goroutines. When the fault is fixed, move the scenario to regressions and delete the rest.
 type expectedFailure struct {
 	name       string
 	guarantees []string
@@ -28,11 +29,10 @@ var expectedFailures = []expectedFailure{{
 }, {
 	name:       "without Redis, a batch loads a queued key that a nested read has loaded meanwhile",
 	guarantees: []string{"one load per key"},
-	signature: func(h *history, _ violation) bool {
-		unexplained := func(p repetition) bool { return !p.overtakesBatch() }
-		return !h.redis && !slices.ContainsFunc(h.needlessLoads(), unexplained)
+	scenario: scenario{
+		options: []string{"RequireBus without Redis", "recursive loader", "RequestScoped", "derived"},
+		steps:   []step{{do: getMany, keys: 12}, {after: 450 * ms, do: getItem, level: 1}},
 	},
-	scenario: nestedReadOfAQueuedKey,
 }, {
 	name:       "without a lease, a strict read without a loader hides a running load from later ones",
 	guarantees: []string{"a read without a loader waits for a load"},
@@ -81,43 +81,11 @@ var expectedFailures = []expectedFailure{{
 }, {
 	name:       "without Redis, SoftTimeout cuts the fence of a nested read short, so it loads what L1 holds",
 	guarantees: []string{"one load per key"},
-	signature: func(h *history, _ violation) bool {
-		unexplained := func(p repetition) bool {
-			inner, fenceWait := p.second.caller, h.config.FailSafe.SoftTimeout/8
-			return p.overlaps() || inner == nil || !inner.ofLoader() || p.second.began.at != inner.began.at+fenceWait
-		}
-		return !h.redis && h.config.FailSafe.SoftTimeout > 0 && !slices.ContainsFunc(h.needlessLoads(), unexplained)
-	},
 	scenario: scenario{
 		options: []string{"RequireBus without Redis", "recursive loader", "latency 2ms", "MaxStaleness 400ms", "SoftTimeout"},
 		steps:   []step{{do: getItem, node: 1, key: 1}, {after: 101 * ms, do: getItem, node: 1, key: 1}},
 	},
 }}
-
-var nestedReadOfAQueuedKey = scenario{
-	options: []string{"RequireBus without Redis", "recursive loader", "RequestScoped", "derived"},
-	steps:   []step{{do: getMany, keys: 12}, {after: 450 * ms, do: getItem, level: 1}},
-}
-
-// overtakesBatch reports whether a loader's read has loaded the item after a batch had asked for it, and before that
-// batch's own load.
-func (p repetition) overtakesBatch() bool {
-	inner, batch := p.first.caller, p.second.caller
-	return inner != nil && inner.ofLoader() && batch != nil && batch.keys > 0 && batch.began.before(inner.began) && !p.overlaps()
-}
-
-func TestBatchAfterANestedLoadIsNoExpectedFailure(t *testing.T) {
-	t.Parallel()
-	h := run(t, nestedReadOfAQueuedKey)
-	repeated := h.needlessLoads()[0].second
-	later := *repeated.caller
-	later.began = repeated.began
-	repeated.caller = &later
-	_, unexpected := judge(nestedReadOfAQueuedKey, h)
-	if !slices.ContainsFunc(unexpected, func(f finding) bool { return f.violation.guarantee == "one load per key" }) {
-		t.Errorf("the needless load is excused\n%s", h.trace())
-	}
-}
 
 // hasExtraLoad reports whether the node of a repetition has finished a hedged load between its two loads.
 func (h *history) hasExtraLoad(p repetition) bool {
@@ -132,7 +100,7 @@ func judge(s scenario, h *history) (expected []string, unexpected []finding) {
 	for _, v := range check(h) {
 		covered := false
 		for _, e := range expectedFailures {
-			if slices.Contains(e.guarantees, v.guarantee) && e.signature(h, v) {
+			if e.signature != nil && slices.Contains(e.guarantees, v.guarantee) && e.signature(h, v) {
 				expected, covered = append(expected, e.name), true
 			}
 		}
@@ -150,10 +118,15 @@ func TestExpectedFailuresStillFail(t *testing.T) {
 		t.Run(e.name, func(t *testing.T) {
 			h := run(t, e.scenario)
 			expected, unexpected := judge(e.scenario, h)
-			if len(unexpected) > 0 {
-				t.Error(unexpected[0])
+			occurs := slices.Contains(expected, e.name)
+			for _, f := range unexpected {
+				if e.signature == nil && slices.Contains(e.guarantees, f.violation.guarantee) {
+					occurs = true
+				} else {
+					t.Error(f)
+				}
 			}
-			if !slices.Contains(expected, e.name) {
+			if !occurs {
 				t.Errorf("this failure no longer occurs: move its scenario to regressions, and delete the rest\n%s", h.trace())
 			}
 		})

@@ -113,22 +113,6 @@ func (h *history) mayLose(c *call) bool {
 	return slices.ContainsFunc(h.losses, func(l *loss) bool { return c.began.before(l.ended) && l.began.before(c.ended) })
 }
 
-// restoredLeases returns the leases on a read's item that have come back, because Redis has lost their release. A read
-// waits for such a lease as for that of a crashed node, whatever other reads load.
-func (h *history) restoredLeases(r *read) (leases []span) {
-	for _, lost := range h.losses {
-		for _, l := range h.items[r.item].loads {
-			heldLease := l.shared() && l.overlaps(lost.began.at-h.margin(), lost.began.at+h.margin())
-			if heldLease && lost.ended.before(r.ended) {
-				lease := span{began: lost.ended, ended: lost.ended}
-				lease.ended.at = max(lost.ended.at, lost.began.at+h.leaseTTL())
-				leases = append(leases, lease)
-			}
-		}
-	}
-	return leases
-}
-
 // onlyCopies are values that only Redis holds. They have two clients of their own, on routes without faults.
 type onlyCopies struct {
 	failovertest.OnlyCopies

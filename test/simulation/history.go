@@ -148,7 +148,6 @@ type write struct {
 // sent is a command for a key, with the moment at which Redis received it.
 type sent struct {
 	moment
-	tombstoneOf  string // the Redis key whose tombstone it reads, or ""
 	storesMarker bool
 }
 

@@ -15,7 +15,6 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/session"
 )
@@ -70,7 +69,7 @@ func (w *world) openNode(id int) (err error) {
 				return strings.HasPrefix(arg, prefixOf(mirrored)) || strings.HasPrefix(arg, counterPrefix)
 			}) {
 			w.record(func(now moment) {
-				w.h.commands[id] = append(w.h.commands[id], sent{now, tombstoneReadBy(command), storesMarker(command)})
+				w.h.commands[id] = append(w.h.commands[id], sent{now, storesMarker(command)})
 			})
 		}
 	})
@@ -244,15 +243,4 @@ func (k keyed) Delete(ctx context.Context, key string) error {
 
 func (k keyed) Invalidate(ctx context.Context, keys ...string) error {
 	return k.byNumber.Invalidate(ctx, lists.Map(keys, number)...)
-}
-
-// tombstoneReadBy returns the first Redis key whose tombstone a command reads, or "".
-func tombstoneReadBy(command []string) string {
-	if command[0] != "MGET" {
-		return ""
-	}
-	if key, _, isTombstone := strings.Cut(command[1], l2.GoneSuffix); isTombstone {
-		return key
-	}
-	return ""
 }
