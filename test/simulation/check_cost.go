@@ -323,22 +323,6 @@ func checkEarlyRefresh(h *history, c *call) string {
 	return ""
 }
 
-// keptBy returns when L1 and FailSafe have got the answer of a read. A batch stores its values one round trip after it has answered, and a stall
-// delays that. The read may have joined a batch, and generations are read as one.
-func (h *history) keptBy(r *read) time.Duration {
-	batched := h.tagged || slices.ContainsFunc(h.items[r.item].reads, func(other *read) bool {
-		return other.keys > 0 && other.node == r.node && other.overlaps(r.began.at-h.margin(), r.ended.at)
-	})
-	switch stored := r.ended.at + h.margin(); {
-	case !batched:
-		return r.ended.at
-	case h.affected(r.node, r.ended.at, stored, dataStalls...):
-		return stored + h.options.RemoteTimeout
-	default:
-		return stored
-	}
-}
-
 // heldUntil returns how long the TTL in Redis certainly lets a node keep the answer of a read. L1 expires it a moment before Redis does.
 func (h *history) heldUntil(r *read) time.Duration {
 	until, _ := h.ttl()
@@ -360,13 +344,6 @@ func (h *history) heldUntil(r *read) time.Duration {
 		}
 	}
 	return until - h.margin()
-}
-
-// mayBeCrowdedOut reports whether a full tracking table may have evicted a node's entries within a period.
-func (h *history) mayBeCrowdedOut(node int, from, to time.Duration) bool {
-	return h.tracksKeys(node) && slices.ContainsFunc(h.events, func(e *event) bool {
-		return e.do == fillTable && e.overlaps(from-h.margin(), to)
-	})
 }
 
 // checkHit expects a hit after an earlier read has fetched the item while nothing changed. A hit takes no virtual time.
