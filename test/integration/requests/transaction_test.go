@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
@@ -214,6 +215,37 @@ func TestBatchInATransactionQueriesEachKeyOnce(t *testing.T) {
 			if n := queries.Load(); err != nil || len(rows) != 2 || n != 3 {
 				t.Fatalf("got %v, %v after %d queries, want one of the older load and two of the batch", rows, err, n)
 			}
+		}
+	})
+}
+
+// As in the test above, but Redis hangs when the first key's own load is to be stored.
+func TestBatchInATransactionDoesNotWaitToStoreALateLoad(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server, db := StartMemory(t), new(database)
+		cache := newNode(t, server, nearcache.Config[string]{Load: db.load, NoMarkers: true})
+		framework(inTransaction).want(t, cache, "another", "a0")
+		for _, key := range Numbered("a", 20) {
+			db.version.Store(0)
+			var others sync.WaitGroup
+			others.Go(func() { frameworks["immutable"].want(t, cache, key, "a0") })
+			time.Sleep(queryTime / 2)
+			others.Go(func() {
+				time.Sleep(queryTime * 3 / 2)
+				db.version.Store(1) // Redis holds the older load's value, so only another value needs a store
+				server.Freeze(memory.All)
+				time.Sleep(5 * queryTime)
+				server.Freeze(memory.None)
+			})
+			ctx, end := inTransaction(t, "a")
+			began := time.Now()
+			_, err := cache.GetMany(ctx, []string{key, key + " other"}, nearcache.Fresh())
+			if took := time.Since(began); err != nil || took > 2*queryTime+patience {
+				t.Errorf("got %v after %v, want the time of two queries", err, took)
+			}
+			end()
+			others.Wait()
+			time.Sleep(time.Second) // the node recovers
 		}
 	})
 }
