@@ -42,10 +42,11 @@ func checkDiscarded(h *history, r *read) string {
 }
 
 // knowsOfLag reports whether whatever answered a read knew that a load was within SourceLag of a deletion. Redis knows by the deletion's marker.
-// FailSafe, and L1 if the load came first, know only by a push or a message.
+// FailSafe, and L1 if the load came first or was hedged, know only by a push or a message.
 func (h *history) knowsOfLag(r *read, l *load, deletion *write) bool {
 	from, to := min(deletion.began.at, l.wanted()), r.ended.at
-	if h.redis && h.config.FailSafe.MaxAge == 0 && deletion.acked.at < l.began.at-h.latency {
+	mayBeOwnHedge := l.node == r.node && l.caller != nil && l.began.at >= l.caller.halfTime()
+	if h.redis && h.config.FailSafe.MaxAge == 0 && !mayBeOwnHedge && deletion.acked.at < l.began.at-h.latency {
 		return !h.affected(everyNode, from, to, slices.Concat(dataStalls, evictions, []action{cut, fillRedis, refusal})...)
 	}
 	return deletion.acked.at < r.began.at-h.margin() && h.calm(from, to) && !h.degraded()
