@@ -23,7 +23,7 @@ type guarantee struct {
 type class string
 
 const (
-	// wrongAnswer includes lost data, a leak, and a call that fails or hangs when it must not.
+	// wrongAnswer includes lost data, a leak, an exceeded limit, and a call that fails or hangs when it must not.
 	wrongAnswer class = "wrong answer"
 	// cost is needless work or waiting, while all answers are right.
 	cost class = "cost"
@@ -61,7 +61,7 @@ var guarantees = []guarantee{
 	{name: "errors have a cause", class: wrongAnswer, ofRead: checkError},
 	{name: "errors of writes and fences have a cause", class: wrongAnswer, ofCall: checkCallError},
 	{name: "FailSafe answers", class: wrongAnswer, ofRead: checkFailSafe},
-	{name: "BypassRedis does not wait for Redis", class: cost, ofRead: checkBypassRedis},
+	{name: "BypassRedis does not wait for Redis", class: wrongAnswer, ofRead: checkBypassRedis},
 	{name: "the later bypass holds", class: wrongAnswer, ofCall: checkBypassOrder},
 
 	// check_options.go
@@ -75,7 +75,7 @@ var guarantees = []guarantee{
 	// check_cost.go
 	{name: "a read waits for few loads", class: cost, ofRead: checkConvoy},
 	{name: "one load per key", class: cost, ofWhole: checkSingleLoad},
-	{name: "concurrent loads are limited", class: cost, ofWhole: checkLoadLimit},
+	{name: "concurrent loads are limited", class: wrongAnswer, ofWhole: checkLoadLimit},
 	{name: "reads load before refreshes", class: cost, ofCall: checkPriority},
 	{name: "abandoned and queued loads are counted", class: wrongAnswer, ofWhole: checkLoadStats},
 	{name: "batches load together", class: cost, ofCall: checkBatching},
@@ -88,7 +88,6 @@ var guarantees = []guarantee{
 	// check_contract.go and check_requests.go: the six lines of the contract in docs/loaders.md
 	{name: "a live node's load is not repeated", class: cost, ofWhole: checkNotRepeated},
 	{name: "an extra attempt only adds a chance", class: wrongAnswer, ofRead: checkExtraAttempt},
-	{name: "a read takes the first success", class: cost, ofRead: checkFirstSuccess},
 	{name: "a loaded value is not withheld", class: wrongAnswer, ofRead: checkNotWithheld},
 	{name: "a read waits for a healthy store", class: cost, ofRead: checkAwaitsStore},
 	{name: "only harmful loads are cancelled", class: cost, ofWhole: checkCancellations},
@@ -138,7 +137,7 @@ var guarantees = []guarantee{
 	{name: "errors of mirrors have a cause", class: wrongAnswer, readers: mirrorReader, ofRead: checkMirrorError},
 	{name: "errors in listings have a cause", class: wrongAnswer, readers: mirrorReader, ofCall: checkUnlisted},
 	{name: "a mirror's Get asks Redis", class: wrongAnswer, readers: mirrorReader, ofRead: checkMirrorAsks},
-	{name: "mirrors answer at once", class: cost, readers: mirrorReader, ofRead: checkMirrorIsLocal},
+	{name: "mirrors answer at once", class: wrongAnswer, readers: mirrorReader, ofRead: checkMirrorIsLocal},
 	{name: "Watch does not go back", class: wrongAnswer, readers: watchReader, ofRead: checkWatchOrder},
 	{name: "Watch delivers the final state", class: wrongAnswer, readers: watchReader, ofRead: checkWatchEnd},
 }

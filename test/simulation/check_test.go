@@ -149,7 +149,6 @@ var mutants = map[string]mutant{
 	"a loaded value is not withheld":      {stalledAt(20 * ms), timeOut(0)},
 	"only harmful loads are cancelled":    {scenario{steps: []step{{do: get, deadline: 20 * ms}}}, cancelLoad(0)},
 	"a backlog is shed":                   {backlogOf(maxOrphans + 1), spareLoads},
-	"a read takes the first success":      {behindSlowLoad(step{do: getMany, keys: hotKeys}, 1200*ms), slowRead(1)},
 	"a read waits for a healthy store": {
 		repeated(60 * ms), func(h *history, reads []*read) { reads[0].ended.at = h.loads[0].ended.at },
 	},

@@ -94,7 +94,8 @@ func (c *campaign) search(t *testing.T) {
 		}
 	})
 	if c.runs == 0 {
-		t.Fatalf("no seed had an option that begins with %q: see dimensions in options.go, whose defaults do not count", *only)
+		t.Fatalf("no seed had an option that begins with %q: search more seeds, or see dimensions in options.go, "+
+			"whose defaults do not count", *only)
 	}
 	t.Logf("%d runs, %.0f per second and core", c.runs, float64(c.runs)/time.Since(began).Seconds()/float64(workers))
 }
