@@ -29,6 +29,7 @@ type campaign struct {
 
 	mu       sync.Mutex
 	runs     int
+	skipped  int               // seeds without the wanted options; they count for the rate, as in a search of all seeds
 	expected map[string][]int  // the seeds that showed each expected failure
 	tallies  map[string]*tally // by the name of the check
 }
@@ -79,6 +80,12 @@ func (c *campaign) count(seed int, expected []string, findings []finding) (news 
 	return news
 }
 
+func (c *campaign) skip() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.skipped++
+}
+
 // mustStop reports whether a strict campaign has its finding. A tolerant campaign goes on after any finding.
 func (c *campaign) mustStop() bool {
 	c.mu.Lock()
@@ -89,6 +96,7 @@ func (c *campaign) mustStop() bool {
 // A verdict is the tally of a check, and whether that fails the campaign.
 type verdict struct {
 	tally
+	oneIn int // the rate, in seeds
 	fails bool
 }
 
@@ -96,14 +104,15 @@ type verdict struct {
 func (c *campaign) verdicts() (runs int, all []verdict) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	seeds := c.runs + c.skipped
 	for _, class := range []class{wrongAnswer, cost} {
 		tolerated := 0
 		if class == cost && c.toleratesCosts {
-			tolerated = max(minTolerated, c.runs/costRate)
+			tolerated = max(minTolerated, seeds/costRate)
 		}
 		for _, name := range slices.Sorted(maps.Keys(c.tallies)) {
 			if counted := *c.tallies[name]; counted.finding.violation.class == class {
-				all = append(all, verdict{counted, counted.runs > tolerated})
+				all = append(all, verdict{counted, seeds / counted.runs, counted.runs > tolerated})
 			}
 		}
 	}
@@ -127,7 +136,7 @@ func (c *campaign) table() string {
 		}
 		broken := v.finding.violation
 		fmt.Fprintf(columns, "%s\t%s\t%d\t1 in %d\t%s\tmake simulate SEED=%d\n",
-			broken.guarantee, broken.class, v.runs, runs/v.runs, result, v.seed)
+			broken.guarantee, broken.class, v.runs, v.oneIn, result, v.seed)
 	}
 	_ = columns.Flush() // a strings.Builder never fails
 	return strings.TrimSuffix(text.String(), "\n")

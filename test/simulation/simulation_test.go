@@ -88,6 +88,8 @@ func (c *campaign) search(t *testing.T) {
 				for seed, ok := next(); ok; seed, ok = next() {
 					if *only == "" || hasAll(optionLists.Example(seed), strings.Split(*only, ",")) {
 						c.run(t, seed)
+					} else {
+						c.skip()
 					}
 				}
 			})

@@ -49,6 +49,23 @@ func TestOnlyASearchToleratesRareCosts(t *testing.T) {
 	}
 }
 
+func TestSkippedSeedsCountForTheRate(t *testing.T) {
+	t.Parallel()
+	for skipped, fails := range map[int]bool{9_994: true, 9_995: false} {
+		c := newCampaign()
+		c.toleratesCosts = true
+		for seed := range 5 {
+			c.count(seed, nil, findingsOf("a check", cost))
+		}
+		for range skipped {
+			c.skip()
+		}
+		if _, verdicts := c.verdicts(); verdicts[0].fails != fails {
+			t.Errorf("beside %d skipped seeds: want fails %t, got %s", skipped, fails, c.table())
+		}
+	}
+}
+
 func TestTheTableHasEachCheckWithItsFirstSeed(t *testing.T) {
 	t.Parallel()
 	c := newCampaign()
