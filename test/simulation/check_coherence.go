@@ -34,14 +34,16 @@ func (h *history) mayBeGone(w *write, at time.Duration) bool {
 	if w.ttl != 0 || h.touched(w.item) {
 		ttl = min(ttl, shortTTL)
 	}
+	rounding := ms // Redis's clock counts whole milliseconds
 	if h.config.Entry != nil {
 		ttl = min(ttl, h.jittered(h.config.TTL))
+		rounding += ms // so does the TTL that the node computes from Until
 	}
 	// Store deletes the key if it fails, if another write comes between, or if Redis is full or loses the marker.
 	dropped := h.writeThrough &&
 		(w.acked == never || h.writesWithin(w.item, w.began.at, w.ended.at) > 1 || h.affected(everyNode, w.began.at, w.ended.at, fillRedis) ||
 			h.lostWithin(w.began.at, w.ended.at))
-	return dropped || at >= w.began.at+ttl-ms
+	return dropped || at >= w.began.at+ttl-rounding
 }
 
 // goneBy returns when Redis has certainly expired the value of a write, unless it was touched.
