@@ -42,7 +42,7 @@ func (h *history) mayBeGone(w *write, at time.Duration) bool {
 	// Store deletes the key if it fails, if another write comes between, or if Redis is full or loses the marker.
 	dropped := h.writeThrough &&
 		(w.acked == never || h.writesWithin(w.item, w.began.at, w.ended.at) > 1 || h.affected(everyNode, w.began.at, w.ended.at, fillRedis) ||
-			h.lostWithin(w.began.at, w.ended.at))
+			h.lostWithin(w.began.at, w.ended.at) || h.restoresMarker(w, at))
 	return dropped || at >= w.began.at+ttl-rounding
 }
 

@@ -108,6 +108,14 @@ func (h *history) lostWithin(from, to time.Duration) bool {
 	return slices.ContainsFunc(h.losses, func(l *loss) bool { return from <= l.ended.at && l.ended.at <= to })
 }
 
+// restoresMarker reports whether Redis has, by some time, returned to a state from the middle of a write with Store.
+// The key then holds the write's marker, and is empty once that has expired.
+func (h *history) restoresMarker(w *write, by time.Duration) bool {
+	return slices.ContainsFunc(h.losses, func(l *loss) bool {
+		return w.began.before(l.began) && l.began.before(w.ended) && l.ended.at <= by
+	})
+}
+
 // mayLose reports whether Redis may have lost what a call has written.
 func (h *history) mayLose(c *call) bool {
 	return slices.ContainsFunc(h.losses, func(l *loss) bool { return c.began.before(l.ended) && l.began.before(c.ended) })
