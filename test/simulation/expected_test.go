@@ -85,7 +85,36 @@ var expectedFailures = []expectedFailure{{
 		options: []string{"RequireBus without Redis", "recursive loader", "latency 2ms", "MaxStaleness 400ms", "SoftTimeout"},
 		steps:   []step{{do: getItem, node: 1, key: 1}, {after: 101 * ms, do: getItem, node: 1, key: 1}},
 	},
+}, {
+	name:       "FailSafe serves a value whose deletion the node has missed, once a flush has removed the tombstone",
+	guarantees: []string{"deleted data stays deleted"},
+	signature: func(h *history, v violation) bool {
+		r := v.read
+		isKnown := func(w *write) bool {
+			unheard := h.degraded() || h.affected(r.node, w.began.at, w.ended.at, with(networkFaults, untrack)...)
+			flushed := slices.ContainsFunc(h.events, func(e *event) bool {
+				return e.do == flushRedis && w.began.before(e.began) && e.began.before(r.ended)
+			})
+			deletes := (w.do == remove || w.do == forget) && w.acked.at < r.began.at-h.options.MaxStaleness
+			return deletes && (!unheard || !flushed)
+		}
+		return h.config.FailSafe.MaxAge > 0 && !h.tracksKeys(r.node) && h.missed(r, isKnown) == nil
+	},
+	scenario: missedDeletion(step{do: remove, node: 1}, step{do: flushRedis}),
 }}
+
+// missedDeletion has two steps happen while node 0 has no tracking connection. Its source then fails a read.
+func missedDeletion(first, second step) scenario {
+	first.after, second.after = 20*ms, 100*ms
+	return scenario{[]string{"TTL 1m", "FailSafe"}, []step{
+		{after: ms, do: getItem},
+		{after: 100 * ms, do: cutLink, lasts: 3000 * ms},
+		first,
+		second,
+		{after: 1100 * ms, do: failSource, lasts: 300 * ms},
+		{do: getItem},
+	}}
+}
 
 // hasExtraLoad reports whether the node of a repetition has finished a hedged load between its two loads.
 func (h *history) hasExtraLoad(p repetition) bool {
