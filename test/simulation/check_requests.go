@@ -74,6 +74,16 @@ func (h *history) mayLoadForTransaction(l *load, i item) bool {
 		})
 }
 
+// followsFailedTransaction reports whether the caller of a load had waited for one that failed in another request's
+// transaction. That caller then makes an unshared load.
+func (h *history) followsFailedTransaction(l *load, i item) bool {
+	return slices.ContainsFunc(h.items[i].loads, func(other *load) bool {
+		isForeign := other.transaction != nil && other.transaction != l.caller
+		failedBefore := other.node == l.node && other.outcome == failed && other.ended.before(l.began)
+		return isForeign && failedBefore && l.wanted() <= other.transaction.ended.at // a stall delays the failure
+	})
+}
+
 // leftQueued reports whether a read has left its key in a queue that has not moved until a load began.
 func (h *history) leftQueued(r *read, l *load) bool {
 	holdsQueue := func(other *load) bool {
