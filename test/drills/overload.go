@@ -10,7 +10,6 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
@@ -99,12 +98,8 @@ func runOverload(ctx context.Context, request drillRequest) (_ []*outcome, err e
 
 // addSide starts an instance, and has it read the held keys.
 func (d *overloadDrill) addSide(ctx context.Context, name string) error {
-	config := serviceConfig{Side: name, User: d.User, Password: d.Password}
-	config.Addresses = lists.Map(d.addresses(), func(address string) string { return d.route(address).Addr() })
-	if d.topology == watched {
-		config.MasterSet = redistest.SentinelMaster
-	}
-	i, err := startInstance(ctx, config)
+	config := d.serviceConfig(name)
+	i, err := startInstance(ctx, "service.Open", config)
 	if err != nil {
 		return err
 	}

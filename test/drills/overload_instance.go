@@ -6,10 +6,11 @@ import (
 	"net/rpc"
 	"os"
 	"os/exec"
+	"syscall"
 	"time"
 )
 
-// instanceVariable makes the program an instance of an overload drill.
+// instanceVariable makes the program an instance of an overload drill or of a quota event.
 const instanceVariable = "NEARCACHE_DRILL_INSTANCE"
 
 // An instance is a service in a process of its own, which can be frozen or killed.
@@ -28,11 +29,19 @@ func beInstance() error {
 	if err := rpc.RegisterName("service", &service{source: newPooledSource()}); err != nil {
 		return err
 	}
-	rpc.ServeConn(pipePair{os.Stdin, os.Stdout})
+	if err := rpc.RegisterName("pages", new(pageService)); err != nil {
+		return err
+	}
+	// The runtime then polls for requests as it polls a socket, and no thread waits for them.
+	if err := syscall.SetNonblock(syscall.Stdin, true); err != nil {
+		return err
+	}
+	rpc.ServeConn(pipePair{os.NewFile(uintptr(syscall.Stdin), "requests"), os.Stdout})
 	return nil
 }
 
-func startInstance(ctx context.Context, config serviceConfig) (*instance, error) {
+// startInstance starts a process, and calls the method that opens one of its services.
+func startInstance(ctx context.Context, open string, config any) (*instance, error) {
 	program, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -52,7 +61,7 @@ func startInstance(ctx context.Context, config serviceConfig) (*instance, error)
 		return nil, err
 	}
 	i := &instance{command, rpc.NewClient(pipePair{out, in})}
-	if err := i.service.Call("service.Open", config, nil); err != nil {
+	if err := i.service.Call(open, config, nil); err != nil {
 		i.kill()
 		return nil, err
 	}

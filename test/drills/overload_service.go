@@ -8,6 +8,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // The sides of an overload drill share Redis, and nothing else.
@@ -36,10 +38,25 @@ type (
 	}
 )
 
-// Open connects to Redis. The typed cache has the default settings, except for the policy of its side.
-func (s *service) Open(c serviceConfig, _ *bool) error {
+// serviceConfig tells an instance how to reach the site.
+func (s *site) serviceConfig(side string) serviceConfig {
+	config := serviceConfig{Side: side, User: s.User, Password: s.Password}
+	config.Addresses = lists.Map(s.addresses(), func(address string) string { return s.route(address).Addr() })
+	if s.topology == watched {
+		config.MasterSet = redistest.SentinelMaster
+	}
+	return config
+}
+
+func rueidisOptionOf(c serviceConfig) rueidis.ClientOption {
 	option := rueidis.ClientOption{InitAddress: c.Addresses, Username: c.User, Password: c.Password}
 	option.Sentinel.MasterSet = c.MasterSet
+	return option
+}
+
+// Open connects to Redis. The typed cache has the default settings, except for the policy of its side.
+func (s *service) Open(c serviceConfig, _ *bool) error {
+	option := rueidisOptionOf(c)
 	if c.Side == controlSide {
 		option.DisableCache = true
 		option.DisableRetry = true

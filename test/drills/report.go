@@ -67,11 +67,12 @@ func describeDrills(reports []drillReport, expected expectations, verbose bool) 
 			absent = append(absent, e.name)
 		}
 	}
-	isUsual := func(r drillReport) bool { return !r.isOverload() && !r.isPool() && !r.isHeavyStall() }
+	isUsual := func(r drillReport) bool { return !r.isOverload() && !r.isPool() && !r.isHeavyStall() && !r.isQuota() }
 	text = drillTable(lists.Filter(reports, isUsual), expected)
 	text += overloadTable(lists.Filter(reports, drillReport.isOverload), expected)
 	text += poolTable(lists.Filter(reports, drillReport.isPool), expected)
 	text += heavyStallTable(lists.Filter(reports, drillReport.isHeavyStall), expected)
+	text += quotaTable(lists.Filter(reports, drillReport.isQuota), expected, verbose)
 	section := func(title string, lines []string) {
 		if len(lines) > 0 {
 			text += "\n" + title + "\n  " + strings.Join(lines, "\n  ") + "\n"

@@ -57,6 +57,9 @@ const (
 	// Rule 8: while a name leads to a demoted server, a drop-in client's reads fail quickly, and dial little.
 	dialStorm   check = "8 dials"
 	slowFailure check = "8 slow failure"
+
+	// Rule 9: a node under a CPU limit recovers by itself.
+	staysCollapsed check = "9 collapse"
 )
 
 func (c check) isRate() bool { return c == moreCommands || c == moreTokens }
@@ -68,7 +71,7 @@ func (c check) inexcusable() bool {
 
 // timed reports whether a slow machine alone can fail the check. A start has timeouts that a drop-in client cannot raise.
 func (c check) timed() bool {
-	overload := c == worseThanControl || c == fewerHits || c == moreFailures
+	overload := c == worseThanControl || c == fewerHits || c == moreFailures || c == staysCollapsed
 	late := c == lateStart || c == lateCall || c == lateClose || c == slowFailure
 	return overload || late || c.isRate() || c == failedStart || c == needlessFailure || c == failedFirstWrite
 }
@@ -111,6 +114,7 @@ type outcome struct {
 	Comparison *comparison  // only in an overload drill
 	Levels     *poolLevels  // only in a pool drill
 	Stall      *stallResult // of a heavy stall
+	Course     *course      // of a quota event
 
 	client              *drillClient
 	unfit               string // why it did not work before the event

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -36,6 +37,7 @@ type drillRequest struct {
 	Clients         []string // none stands for all
 	Seed            uint64
 	Untimed         bool
+	Quota           quotaSettings
 }
 
 // beDrill does a drill, and prints its outcomes as JSON.
@@ -55,6 +57,8 @@ func beDrill(text string) error {
 		run = runPool
 	case request.isHeavyStall():
 		run = runHeavyStall
+	case request.isQuota():
+		run = runQuota
 	}
 	results, err := run(ctx, request)
 	if err != nil {
@@ -111,6 +115,7 @@ type drillOptions struct {
 	untimed, verbose   bool
 	events, clients    string
 	parallel, attempts int
+	quota              quotaSettings
 }
 
 func drillFlags() *drillOptions {
@@ -118,9 +123,13 @@ func drillFlags() *drillOptions {
 	flag.StringVar(&o.events, "event", "", "only these events, separated by commas")
 	flag.StringVar(&o.clients, "client", "", "only these clients, separated by commas, and their plain clients")
 	flag.BoolVar(&o.untimed, "untimed", false, "leave out the verdicts that depend on the speed of the machine")
-	flag.BoolVar(&o.verbose, "v", false, "also print each instance of an expected failure")
+	flag.BoolVar(&o.verbose, "v", false, "also print each instance of an expected failure, and the logs of quota events")
 	flag.IntVar(&o.parallel, "parallel", 4, "how many run side by side")
 	flag.IntVar(&o.attempts, "attempts", 3, "in how many runs of its drill in a row an unexpected failure must occur; a stale read or a panic always counts")
+	flag.Float64Var(&o.quota.Busy, "busy", 0.65, "in quota events, the share of its CPU limit that a warm node uses")
+	flag.BoolVar(&o.quota.Traced, "traced", false, "in quota events, trace every request")
+	flag.DurationVar(&o.quota.Distance, "distance", 0, "in quota events, add this to each round trip")
+	flag.StringVar(&o.quota.Profiles, "profiles", "", "in quota events, write each node's CPU profile to this folder")
 	return o
 }
 
@@ -135,6 +144,13 @@ func chosen(flagName, list string, known []string) ([]string, error) {
 	return names, nil
 }
 
+// clientNames returns the names of the clients, and of the ways to read in quota events.
+func clientNames() []string {
+	clients := lists.Map(drillClients, func(c *drillClient) string { return c.name })
+	ways := lists.Map(readWays, func(w *readWay) string { return w.name })
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(clients, ways))))
+}
+
 func (o *drillOptions) requests(topology string, seed uint64) (requests []drillRequest, err error) {
 	if !slices.Contains([]string{single, clustered, watched}, topology) {
 		return nil, fmt.Errorf("drills: -topology is %q: for drills it must be single, cluster or sentinel", topology)
@@ -142,11 +158,14 @@ func (o *drillOptions) requests(topology string, seed uint64) (requests []drillR
 	if o.parallel < 1 || o.attempts < 1 {
 		return nil, fmt.Errorf("drills: -parallel is %d and -attempts is %d: both must be positive", o.parallel, o.attempts)
 	}
+	if o.quota.Busy <= 0 || o.quota.Busy >= 1 {
+		return nil, fmt.Errorf("drills: -busy is %v: it must be between 0 and 1", o.quota.Busy)
+	}
 	events, err := chosen("event", o.events, lists.Map(drillEvents, func(e *drillEvent) string { return e.name }))
 	if err != nil {
 		return nil, err
 	}
-	clients, err := chosen("client", o.clients, lists.Map(drillClients, func(c *drillClient) string { return c.name }))
+	clients, err := chosen("client", o.clients, clientNames())
 	if err != nil {
 		return nil, err
 	}
@@ -155,8 +174,14 @@ func (o *drillOptions) requests(topology string, seed uint64) (requests []drillR
 			fmt.Printf("%s is left out: set %s to Redis 8.4 or Valkey 9\n", e.name, redistest.BinaryVariable)
 			continue
 		}
-		if (len(events) == 0 || slices.Contains(events, e.name)) && len(e.clientsOf(clients)) > 0 {
-			requests = append(requests, drillRequest{Event: e.name, Topology: topology, Clients: clients, Seed: seed, Untimed: o.untimed})
+		if e.quota != nil && len(events) == 0 && runtime.GOOS != "linux" {
+			fmt.Printf("%s is left out: it needs Linux\n", e.name)
+			continue
+		}
+		if (len(events) == 0 || slices.Contains(events, e.name)) && e.concerns(clients) {
+			requests = append(requests, drillRequest{
+				Event: e.name, Topology: topology, Clients: clients, Seed: seed, Untimed: o.untimed, Quota: o.quota,
+			})
 		}
 	}
 	if len(requests) == 0 {
@@ -164,7 +189,7 @@ func (o *drillOptions) requests(topology string, seed uint64) (requests []drillR
 			"rings, name-moves and name-handover have only Attach and go-redis, " +
 			"lossy events only loader, RequireBus and RequireKeyTracking, " +
 			"dense events only cache, late and RequireKeyTracking, pool events only Attach and NewRueidis, " +
-			"and overload events only loader and RequireKeyTracking")
+			"overload events only loader and RequireKeyTracking, and quota events have their own: see README.md")
 	}
 	return requests, nil
 }
@@ -186,6 +211,9 @@ func (o *drillOptions) run(ctx context.Context, topology string, seed uint64) (k
 	reports, slots := make([]drillReport, len(requests)), make(chan struct{}, o.parallel)
 	var all sync.WaitGroup
 	for i, request := range requests {
+		if request.isQuota() { // its nodes need their whole quotas, so it runs alone
+			all.Wait()
+		}
 		slots <- struct{}{}
 		all.Go(func() {
 			defer func() { <-slots }()

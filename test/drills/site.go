@@ -51,7 +51,7 @@ func settingsOf(seed uint64, e *drillEvent) settings {
 	if e.tokens || e.rights != "" {
 		s.User = nodeUser
 	}
-	if e.overload != nil {
+	if e.overload != nil || e.quota != nil {
 		s.TLS = false // instances are other processes, which lack the authority
 	}
 	if e.rights != "" {
