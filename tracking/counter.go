@@ -73,7 +73,7 @@ func (tc *trackingConn) refreshCounter(ctx context.Context) error {
 	if options.Resumed == nil || time.Now().Before(tc.counterDue) {
 		return nil
 	}
-	ctx, cancel := options.withDeadline(ctx)
+	ctx, cancel := tc.tracker.starvation.WithTimeout(ctx, options.roundTripTimeout())
 	defer cancel()
 	if err := tc.send(ctx, tc.counterRequest()); err != nil && !reply.IsBusy(err) {
 		return tc.heartbeatError(ctx, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/internal/starvation"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -51,6 +52,8 @@ const positionsInTransit = 3
 func (r *replicaState) isFollowed() bool { return r.selector.followed.Load() == r }
 
 func (r *replicaState) DeadlineOption() string { return r.server.Tracking.DeadlineOption() }
+
+func (r *replicaState) Starvation() *starvation.Detector { return r.pool.Starvation }
 
 func (r *replicaState) Live(time.Time) {
 	r.pinned.Live()

@@ -6,12 +6,16 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/internal/starvation"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // DeadlineOption names the option behind tracking.Options.Deadline, for error texts.
 func (*Tracking) DeadlineOption() string { return "RemoteTimeout" }
+
+// Starvation lets the tracking connection share the client's detector.
+func (t *Tracking) Starvation() *starvation.Detector { return t.pool.Starvation }
 
 // Live implements tracking.Handler.
 func (t *Tracking) Live(asOf time.Time) { t.onLive(asOf, false) }
