@@ -50,3 +50,14 @@ func TestDecideHedge(t *testing.T) {
 		}
 	}
 }
+
+// A read that starts over has a schedule that is long overdue. That must not look like a late process.
+func TestOverdueActionIsNoLateTimer(t *testing.T) {
+	t.Parallel()
+	began := localcache.Now()
+	w := waitState{schedule: schedule{hedge: began.Add(-time.Second)}}
+	<-w.nextAction()
+	if w.timerDue < began {
+		t.Errorf("the timer counts as due %v before it was set", began.Sub(w.timerDue))
+	}
+}
