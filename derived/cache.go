@@ -207,7 +207,7 @@ func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 	c.lifetime, c.view = n.NewLifetime(config.Name), config.newView(n.Local, config.Name)
 	c.base = c.view.Key("")
 	c.switches.Init(n)
-	advisor := readthrough.Advisor{Logger: n.Logger, Cache: config.Name}
+	advisor := readthrough.Advisor{Logger: n.Logger, Cache: config.Name, Starvation: n.Starvation}
 	c.limiter.Max = config.MaxConcurrentComputations
 	c.demand.Init(config.MaxOrphanedLoads, &c.limiter, advisor)
 	c.contexts.OnScoped = advisor.BecameScoped
