@@ -1,0 +1,81 @@
+package starvation_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+var withFailSafe = setup{config: nearcache.Config[string]{FailSafe: nearcache.FailSafe{MaxAge: time.Hour}}}
+
+// missDeletion lets another node delete "k" while the pushes of n are stuck. It returns after MaxStaleness.
+func (n *node) missDeletion(t *testing.T) {
+	t.Helper()
+	options := OptionsFor(n.redis)
+	options.Redis = n.redis.Server.NewRoute().Option()
+	config := withFailSafe.config
+	config.Codec, config.Load = nearcache.String(), n.source.Load
+	other := NewCache(t, Open(t, options), config)
+	n.starved.Store(true)
+	n.redis.Freeze(memory.Links)
+	t.Cleanup(func() { n.redis.Freeze(memory.None) })
+	n.source.Set("k", "new")
+	Check(t, other.Delete(t.Context(), "k"))
+	time.Sleep(nearcache.DefaultMaxStaleness + ms)
+}
+
+func TestOnlyAStarvedReaderTakesTheLastGoodValueWithoutAFetch(t *testing.T) {
+	bothWays(t, func(t *testing.T, starved bool) {
+		n := newNode(t, withFailSafe)
+		n.starved.Store(starved)
+		n.stallHeartbeats(t)
+		before := n.fetches()
+		item, err := n.cache.GetItem(within(t, 600*ms), "k")
+		Check(t, err)
+		if fetched := n.fetches() > before; item.Value != "old" || item.Stale != starved || fetched == starved {
+			t.Errorf("got %+v; the read has fetched: %v", item, fetched)
+		}
+	})
+}
+
+func TestStarvedReaderGetsNoDeletedValue(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, withFailSafe)
+		n.missDeletion(t)
+		if value, err := n.cache.Get(within(t, 600*ms), "k"); value != "new" {
+			t.Errorf("got %q, %v", value, err)
+		}
+	})
+}
+
+// Redis is too slow for any reader. Only those that begin before the first check has ended may get the deleted value.
+func TestCheckForDeletionsOutlastsAStarvedReader(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, withFailSafe)
+		n.missDeletion(t)
+		n.redis.DelayReplies(200 * ms)
+		_, _ = n.cache.Get(within(t, 200*ms), "k")
+		time.Sleep(time.Second)
+		if value, _ := n.cache.Get(within(t, 200*ms), "k"); value == "old" {
+			t.Error("a later reader gets the deleted value")
+		}
+	})
+}
+
+func TestCancelledReaderGetsNoUncheckedValue(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, withFailSafe)
+		n.missDeletion(t)
+		n.redis.DelayReplies(200 * ms)
+		ctx, cancel := context.WithCancel(within(t, 600*ms))
+		time.AfterFunc(350*ms, cancel)
+		if value, err := n.cache.Get(ctx, "k"); !errors.Is(err, context.Canceled) {
+			t.Errorf("got %q, %v", value, err)
+		}
+	})
+}
