@@ -65,7 +65,9 @@ func newBusNode(t *testing.T) (*node, *slowBroker) {
 	Check(t, err)
 	t.Cleanup(func() { Check(t, bus.Close(context.Background())) })
 	onBus := func(o *nearcache.Options) { o.Bus, o.Tracking = bus, nearcache.RequireBus }
-	return newNode(t, setup{options: onBus}), broker
+	n := newNode(t, setup{options: onBus})
+	time.Sleep(time.Second) // for some prompt heartbeats
+	return n, broker
 }
 
 func TestOnlyAStarvedNodeOutwaitsALateBroker(t *testing.T) {
