@@ -70,6 +70,7 @@ func (d *Detector) Recent() bool {
 func (d *Detector) Warn() {
 	if d.warned.CompareAndSwap(false, true) {
 		d.logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
-			"nearcache: this process lacks CPU time, so reads are late: raise its CPU limit, or limit its concurrent requests")
+			"nearcache: this process lacks CPU time, so reads are late: "+
+				"raise its CPU limit, or limit its concurrent requests")
 	}
 }

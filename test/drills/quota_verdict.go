@@ -97,7 +97,8 @@ func quotaTable(reports []drillReport, expected expectations, verbose bool) stri
 		return ""
 	}
 	var b, logs strings.Builder
-	b.WriteString("\nunder a CPU limit; the chart has the tenths of late or failed requests in each second after the cause\n\n")
+	b.WriteString("\nunder a CPU limit\n")
+	b.WriteString("the chart has the tenths of late or failed requests in each second after the cause\n\n")
 	table := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "event\tway\tcores\trecovery\trequests\tlate\tfailed\tqueries\tchart")
 	for _, r := range reports {
