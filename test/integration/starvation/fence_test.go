@@ -97,6 +97,23 @@ func TestStarvedReadersStopWaitingForPushesThatStayLate(t *testing.T) {
 	})
 }
 
+// The deadline leaves room for a fetch, but not for a fence that waits behind a heartbeat.
+func TestStarvedReaderFarFromRedisStillFetches(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
+		n.redis.SetLatency(75 * ms)
+		for _, key := range Numbered("absent", 20) { // the node learns the distance
+			_, _ = n.cache.Get(t.Context(), key)
+		}
+		time.Sleep(5 * time.Second)
+		n.starved.Store(true)
+		for range 20 {
+			_, err := n.cache.Get(within(t, 400*ms), "k", nearcache.Fresh())
+			Check(t, err)
+		}
+	})
+}
+
 func TestHealthyNodeNeverAsksWhetherItIsLate(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		n := newNode(t, setup{})
