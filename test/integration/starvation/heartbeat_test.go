@@ -89,10 +89,13 @@ func TestOnlyAStarvedReaderWaitsForALateBroker(t *testing.T) {
 		n.starved.Store(starved)
 		broker.delay.Store(int64(700 * ms))
 		n.awaitUnconfirmed(t)
-		before := n.fetches()
+		before, began := n.fetches(), time.Now()
 		Want(t, n.cache, "k", "old")
 		if fetched := n.fetches() > before; fetched == starved {
 			t.Errorf("the read has fetched: %v", fetched)
+		}
+		if took := time.Since(began); !starved && took > ms {
+			t.Errorf("the read has waited %v for a broker that was known to be slow", took)
 		}
 	})
 }
