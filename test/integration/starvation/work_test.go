@@ -74,25 +74,56 @@ func TestTimeoutOpensNoCircuitInAStarvedNode(t *testing.T) {
 	})
 }
 
+const refillItems = 4000
+
+// loseL1 fills L1, and makes the node reconnect and refill it. Each reply then takes 200 ms.
+func (n *node) loseL1(t *testing.T, starved bool) {
+	t.Helper()
+	SetAll(t, n.redis, Numbered(Prefix+"item", refillItems), func(int) string { return "old" })
+	Fence(t, n.client)
+	_, err := n.cache.GetMany(t.Context(), Numbered("item", refillItems))
+	Check(t, err)
+	n.starved.Store(starved)
+	n.redis.DelayReplies(200 * ms)
+	n.redis.Refuse(memory.Links)
+	n.redis.Cut(memory.Links)
+	n.redis.Do(t, "SET", Prefix+"other", "new") // so that L1 cannot resume
+	n.redis.Refuse(memory.None)
+}
+
+func (n *node) refilled() bool { return n.client.Stats().Losses.Refilled >= refillItems }
+
 func TestOnlyAStarvedRefillRests(t *testing.T) {
 	bothWays(t, func(t *testing.T, starved bool) {
 		n := newNode(t, setup{})
-		keys := Numbered("item", 3000)
-		SetAll(t, n.redis, Numbered(Prefix+"item", len(keys)), func(int) string { return "old" })
-		Fence(t, n.client)
-		_, err := n.cache.GetMany(t.Context(), keys)
-		Check(t, err)
-		n.starved.Store(starved)
-		n.redis.DelayReplies(200 * ms)
-		n.redis.Refuse(memory.Links)
-		n.redis.Cut(memory.Links)
-		n.redis.Do(t, "SET", Prefix+"other", "new") // so that L1 cannot resume
-		n.redis.Refuse(memory.None)
-		refilled := func() bool { return n.client.Stats().Losses.Refilled >= uint64(len(keys)) }
+		n.loseL1(t, starved)
 		time.Sleep(3 * time.Second)
-		if refilled() == starved {
+		if n.refilled() == starved {
 			t.Errorf("after 3 s: %+v", n.client.Stats().Losses)
 		}
-		Eventually(t, "L1 is refilled", refilled)
+		Eventually(t, "L1 is refilled", n.refilled)
+	})
+}
+
+func TestRefillDoesNotRestForTheNetworksTime(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
+		n.redis.DelayLinks(200 * ms)
+		time.Sleep(5 * time.Second) // the node learns the distance
+		n.loseL1(t, true)
+		Eventually(t, "the refill begins", func() bool { return n.client.Stats().Losses.Refilled > 0 })
+		time.Sleep(7 * time.Second) // allows for one rest, after a batch that had to dial
+		if !n.refilled() {
+			t.Errorf("after 7 s: %+v", n.client.Stats().Losses)
+		}
+	})
+}
+
+func TestCloseWaitsForNoRest(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
+		n.loseL1(t, true)
+		Eventually(t, "the refill begins", func() bool { return n.client.Stats().Losses.Refilled > 0 })
+		Check(t, n.client.Close(within(t, time.Second)))
 	})
 }
