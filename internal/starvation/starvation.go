@@ -9,13 +9,9 @@
 package starvation
 
 import (
-	"context"
 	"log/slog"
 	"runtime"
-	"sync/atomic"
 	"time"
-
-	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 const (
@@ -26,9 +22,6 @@ const (
 	// MaxLag is how late a goroutine may be once it has also waited behind the others. That allows for two busy
 	// goroutines on its processor.
 	MaxLag = 50 * time.Millisecond
-
-	// aftermath is how long starvation may still explain what other parts of the library would warn of.
-	aftermath = 10 * time.Second
 )
 
 // A Detector finds out whether the process is starved, and tells one client's user. It is safe for concurrent use.
@@ -36,41 +29,33 @@ type Detector struct {
 	// Yield lets the other goroutines run. A test replaces it with a sleep, which is then the lateness.
 	Yield func()
 
-	// The other fields serve only the log.
-	logger *slog.Logger
-	seen   atomic.Pointer[time.Time] // when Starved last returned true
-	warned atomic.Bool
+	episodeLog
 }
 
 // New returns a detector that warns through a logger.
-func New(logger *slog.Logger) *Detector { return &Detector{Yield: runtime.Gosched, logger: logger} }
+func New(logger *slog.Logger) *Detector {
+	return &Detector{Yield: runtime.Gosched, episodeLog: episodeLog{logger: logger}}
+}
 
 // Starved reports whether the caller runs much later than due. That is when its timer was set to fire, or the present
 // if it has none. Starved may wait behind all other goroutines, so do not call it under a lock or for each key.
 func (d *Detector) Starved(due time.Time) bool {
-	starved := time.Since(due) > maxWakeLag
-	if !starved {
-		d.Yield()
-		starved = time.Since(due) > MaxLag
+	if d.WokeLate(due) {
+		return true
 	}
+	d.Yield()
+	starved := time.Since(due) > MaxLag
 	if starved {
-		now := time.Now()
-		d.seen.Store(&now)
+		d.noteLate()
 	}
 	return starved
 }
 
-// Recent reports whether Starved has lately returned true. Use it only to choose a log message.
-func (d *Detector) Recent() bool {
-	seen := d.seen.Load()
-	return seen != nil && time.Since(*seen) < aftermath
-}
-
-// Warn logs once that the process lacks CPU time.
-func (d *Detector) Warn() {
-	if d.warned.CompareAndSwap(false, true) {
-		d.logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
-			"nearcache: this process lacks CPU time, so reads are late: "+
-				"raise its CPU limit, or limit its concurrent requests")
+// WokeLate is the part of Starved that does not wait: it reports whether the caller's timer has fired much too late.
+func (d *Detector) WokeLate(due time.Time) bool {
+	late := time.Since(due) > maxWakeLag
+	if late {
+		d.noteLate()
 	}
+	return late
 }

@@ -48,6 +48,29 @@ func TestStarved(t *testing.T) {
 	}
 }
 
+func TestOnlyLastingLatenessIsLogged(t *testing.T) {
+	for name, test := range map[string]struct {
+		gaps     []time.Duration // before each goroutine that wakes late
+		warnings int
+	}{
+		"one pause":        {[]time.Duration{0, 0, 0, ms}, 0},
+		"separate hiccups": {[]time.Duration{0, time.Second, time.Second}, 0},
+		"two episodes":     {[]time.Duration{0, 200 * ms, 100 * ms, time.Minute, 400 * ms}, 1},
+	} {
+		virtualtime.Test(t, func(t *testing.T) {
+			var log strings.Builder
+			d := starvation.New(slog.New(slog.NewTextHandler(&log, nil)))
+			for _, gap := range test.gaps {
+				time.Sleep(gap)
+				d.WokeLate(time.Now().Add(-50 * ms))
+			}
+			if warnings := strings.Count(log.String(), "lacks CPU time"); warnings != test.warnings {
+				t.Errorf("%s: %d warnings", name, warnings)
+			}
+		})
+	}
+}
+
 func TestLateTurnsPostponeATimeout(t *testing.T) {
 	const lateness = 90 * ms
 	read := starvation.ForRead(time.Second)

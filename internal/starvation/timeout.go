@@ -16,9 +16,6 @@ const (
 	// maxLateTurns ends a wait, because a process that is always busy must notice a dead server too.
 	maxLateTurns = 20
 
-	// quietTurns late turns cause no warning, because one pause of the process is not worth it.
-	quietTurns = 3
-
 	quotaPeriod = 100 * time.Millisecond // of a CPU limit in Kubernetes and Docker
 )
 
@@ -76,9 +73,6 @@ func (d *Detector) outwait(ctx context.Context, t Timeout, due time.Time) error 
 			due = now.Add(max(t.calm, turnSleep))
 		case !now.Before(due):
 			return t.cause
-		}
-		if lateTurns > quietTurns {
-			d.Warn()
 		}
 		turn = now.Add(min(turnSleep, due.Sub(now)))
 	}
