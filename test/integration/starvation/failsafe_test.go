@@ -9,6 +9,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/session"
 )
 
 var withFailSafe = setup{config: nearcache.Config[string]{FailSafe: nearcache.FailSafe{MaxAge: time.Hour}}}
@@ -48,6 +49,91 @@ func TestStarvedReaderGetsNoDeletedValue(t *testing.T) {
 		n := newNode(t, withFailSafe)
 		n.missDeletion(t)
 		if value, err := n.cache.Get(within(t, 600*ms), "k"); value != "new" {
+			t.Errorf("got %q, %v", value, err)
+		}
+	})
+}
+
+// The check takes two round trips, and only the first ends before the reader's deadline.
+func TestStarvedReaderGetsNoUncheckedValueWhileRedisAnswers(t *testing.T) {
+	t.Parallel()
+	for name, fetches := range map[string]bool{"without a fetch": false, "after a failed fence": true} {
+		RunVirtual(t, name, func(t *testing.T) {
+			n := newNode(t, withFailSafe)
+			n.missDeletion(t)
+			if fetches {
+				_ = n.client.Fence(within(t, ms))
+			}
+			n.redis.DelayReplies(200 * ms)
+			n.loadTime.Store(int64(time.Second))
+			if value, err := n.cache.Get(within(t, 600*ms), "k"); !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("got %q, %v", value, err)
+			}
+		})
+	}
+}
+
+func TestStarvedReaderGetsTheLastGoodValueWhileRedisIsFrozen(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, withFailSafe)
+		n.starved.Store(true)
+		n.redis.Freeze(memory.All)
+		defer n.redis.Freeze(memory.None)
+		n.awaitUnconfirmed(t)
+		if value, err := n.cache.Get(within(t, 600*ms), "k"); value != "old" {
+			t.Errorf("got %q, %v", value, err)
+		}
+	})
+}
+
+func TestCloseYieldsNoUncheckedValue(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, withFailSafe)
+		n.missDeletion(t)
+		n.redis.DelayReplies(50 * ms)
+		answer := Reading(within(t, 600*ms), n.cache, "k")
+		time.Sleep(310 * ms)
+		_ = n.client.Close(within(t, 0)) // it reports the work that it has cancelled
+		if got := Receive(t, "the answer", answer); got.Value == "old" {
+			t.Error("the read returns the deleted value")
+		}
+	})
+}
+
+// missWrite changes "k" while the pushes of n are stuck.
+func (n *node) missWrite(t *testing.T) {
+	t.Helper()
+	n.starved.Store(true)
+	n.redis.Freeze(memory.Links)
+	t.Cleanup(func() { n.redis.Freeze(memory.None) })
+	n.redis.Do(t, "SET", Prefix+"k", "new")
+}
+
+func TestStarvedSessionSeesItsWrite(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, withFailSafe)
+		guard, err := session.New(session.Options{Clients: []*nearcache.Client{n.client}})
+		Check(t, err)
+		n.missWrite(t)
+		_, err = guard.Begin(t.Context(), "1000")
+		Check(t, err)
+		if value, err := n.cache.Get(within(t, 600*ms), "k"); value != "new" {
+			t.Errorf("got %q, %v", value, err)
+		}
+	})
+}
+
+func TestStarvedLoaderFetchesItsInput(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{config: nearcache.Config[string]{
+			FailSafe: nearcache.FailSafe{MaxAge: time.Hour, SoftTimeout: 200 * ms},
+		}})
+		outer := NewCache(t, n.client, nearcache.Config[string]{
+			Name: "outer", Prefix: Prefix + "outer:",
+			Load: func(ctx context.Context, key string) (string, error) { return n.cache.Get(ctx, key) },
+		})
+		n.missWrite(t)
+		if value, err := outer.Get(within(t, time.Second), "k", nearcache.Fresh()); value != "new" {
 			t.Errorf("got %q, %v", value, err)
 		}
 	})

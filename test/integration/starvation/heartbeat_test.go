@@ -65,9 +65,7 @@ func newBusNode(t *testing.T) (*node, *slowBroker) {
 	Check(t, err)
 	t.Cleanup(func() { Check(t, bus.Close(context.Background())) })
 	onBus := func(o *nearcache.Options) { o.Bus, o.Tracking = bus, nearcache.RequireBus }
-	n := newNode(t, setup{options: onBus})
-	time.Sleep(time.Second) // for some prompt heartbeats
-	return n, broker
+	return newNode(t, setup{options: onBus}), broker
 }
 
 func TestOnlyAStarvedNodeOutwaitsALateBroker(t *testing.T) {

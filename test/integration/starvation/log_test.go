@@ -16,7 +16,7 @@ func TestLogBlamesLateHeartbeatsOnTheirCause(t *testing.T) {
 		n := newNode(t, setup{})
 		n.starved.Store(starved)
 		n.redis.DelayLinks(700 * ms)
-		for range 200 {
+		for end := time.Now().Add(15 * time.Second); time.Now().Before(end); {
 			Want(t, n.cache, "k", "old")
 			time.Sleep(50 * ms)
 		}

@@ -34,6 +34,7 @@ type node struct {
 
 	starved       atomic.Bool
 	yields, loads atomic.Int64
+	loadTime      atomic.Int64
 }
 
 type setup struct {
@@ -60,12 +61,14 @@ func newNode(t *testing.T, s setup) *node {
 	if s.config.Load == nil {
 		s.config.Load = func(ctx context.Context, key string) (string, error) {
 			n.loads.Add(1)
+			time.Sleep(time.Duration(n.loadTime.Load()))
 			return n.source.Load(ctx, key)
 		}
 	}
 	n.cache = NewCache(t, n.client, s.config)
 	Warm(t, n.cache, "k", "old")
 	n.loads.Store(0)
+	time.Sleep(time.Second) // for some prompt heartbeats
 	return n
 }
 
