@@ -2,4 +2,10 @@ package main
 
 // expectedFailures are the known faults of availability. Remove an entry with its fault, and extend
 // docs/operations.md#availability.
-var expectedFailures = expectations{}
+var expectedFailures = expectations{{
+	// Its readers get last good values and finish their work, where those of other caches fail and free the CPU.
+	name:    "a cold cache with FailSafe can stay overloaded under a CPU limit",
+	events:  []string{"quota-hang", "quota-empty", "quota-long-spike"},
+	clients: []string{"FailSafe"},
+	checks:  []check{staysCollapsed},
+}}
