@@ -5,7 +5,7 @@
 // first case. In the second, it takes the CPU time that the first attempt needs, and the overload sustains itself.
 //
 // So a timeout asks a Detector before it blames the server. The answer depends only on how late the caller runs at that
-// moment. A node whose timeouts do not fire never asks. In virtual time no goroutine is late: see Detector.Yield.
+// moment. In virtual time no goroutine is late: see Detector.Yield.
 package starvation
 
 import (
