@@ -319,6 +319,7 @@ func TestBypassQuestionsAfterLostMessagesAreLinear(t *testing.T) {
 		for i := range nodes {
 			nodes[i] = f.open(t)
 		}
+		synctest.Wait() // a heartbeat is due now: during the loss, it would cause a question that is lost too
 		f.network.SetFaults(broadcast.Faults{Loss: 1})
 		for _, node := range nodes {
 			Check(t, node.Invalidate(t.Context(), Prefix+"k"))
