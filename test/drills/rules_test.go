@@ -206,14 +206,17 @@ func TestExpectedFailureThatDidNotOccurIsReported(t *testing.T) {
 }
 
 func TestExpectedFailuresNameWhatExists(t *testing.T) {
+	o := drillOptions{parallel: 1, attempts: 1}
+	o.quota.Busy = 0.65
 	for _, e := range expectedFailures {
-		o := drillOptions{events: strings.Join(e.events, ","), clients: strings.Join(e.clients, ","), parallel: 1, attempts: 1}
+		o.events, o.clients = strings.Join(e.events, ","), strings.Join(e.clients, ",")
 		if requests, err := o.requests(single, 1); err != nil || len(requests) < len(e.events) {
 			t.Errorf("%s: %d drills for %d events: %v", e.name, len(requests), len(e.events), err)
 		}
 	}
-	if _, err := (&drillOptions{events: "earthquake", parallel: 1, attempts: 1}).requests(single, 1); err == nil {
-		t.Error("an unknown event is accepted")
+	o.events, o.clients = "earthquake", ""
+	if _, err := o.requests(single, 1); err == nil || !strings.Contains(err.Error(), o.events) {
+		t.Errorf("an unknown event gives the error %v", err)
 	}
 }
 
