@@ -54,6 +54,18 @@ func TestWhichRestartsGetTheSnapshotWarning(t *testing.T) {
 			name.Lead(replica)
 			return replica
 		}},
+		// The same counters are left by a replica that has restarted, and has resumed an idle replication.
+		"a promoted replica that has received nothing": {load: FromSource, event: func(t *testing.T, s *redistest.Server, name *redistest.Name) *redistest.Server {
+			replica := redistest.StartReplica(t, s, redistest.Config{})
+			s.Kill()
+			Eventually(t, "the replica has lost its primary", func() bool {
+				return redistest.InfoField(Text(t, replica, "INFO", "replication"), "master_link_status") == "down"
+			})
+			replica.Do(t, "CONFIG", "RESETSTAT")
+			replica.Do(t, "REPLICAOF", "NO", "ONE")
+			name.Lead(replica)
+			return replica
+		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
