@@ -219,7 +219,7 @@ func tryPlainStart(option rueidis.ClientOption) error {
 	tracks := !option.DisableCache
 	option.DisableCache, option.OnInvalidations, option.ShuffleInit = true, nil, false
 	option.ReadNodeSelector, option.Standalone = nil, rueidis.StandaloneOption{}
-	plain, err := conn.NewClient(conn.ShareCredentials(conn.BoundDials(usercode.Redis(option)), conn.Renewal{}))
+	plain, err := conn.NewClient(conn.ShareCredentials(conn.Bound(usercode.Redis(option)), conn.Renewal{}))
 	if err != nil {
 		return err
 	}

@@ -94,7 +94,7 @@ func (c *dedicatedConn) connect(
 		if !dedicating.Load() {
 			return nil, errNoPipeline
 		}
-		raw, err := conn.Dial(ctx, redis)
+		raw, err := conn.Connect(ctx, redis)
 		if errors.Is(err, conn.ErrSlowCredentials) {
 			c.failure = &LinkError{Address: address, Step: "AuthCredentialsFn", Kind: ErrLinkDown, Cause: err}
 			return nil, err

@@ -192,7 +192,7 @@ func (t *target) at(address string) rueidis.ClientOption {
 func (t *target) connect(ctx context.Context, option rueidis.ClientOption) (rueidis.Client, error) {
 	dialed := option
 	option.DialCtxFn = func(_ context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
-		c, err := conn.Dial(ctx, dialed)
+		c, err := conn.Connect(ctx, dialed)
 		if err == nil {
 			context.AfterFunc(ctx, func() { _ = c.Close() })
 		}

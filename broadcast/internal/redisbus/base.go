@@ -60,7 +60,7 @@ func newBaseTransport(ctx context.Context, options Options) (*baseTransport, err
 	option = usercode.Redis(option)
 	secrets := new(secret.Keeper)
 	secrets.Watch(&option)
-	router, err := newRouter(ctx, conn.ShareCredentials(conn.BoundDials(option), conn.Renewal{}))
+	router, err := newRouter(ctx, conn.ShareCredentials(conn.Bound(option), conn.Renewal{}))
 	if err != nil {
 		if reply.Is(err, reply.BadCredentials) {
 			err = fmt.Errorf("%w: %w", buserr.ErrRejected, err)

@@ -16,7 +16,7 @@ func (s *redisServer) sendPaced(frame Frame, send func() error) error {
 	failedAt := s.dialFailedAt.Load()
 	if frame.Control && failedAt != nil && time.Since(*failedAt) < redialPause {
 		if err := s.DialFailure(); err != nil {
-			return &conn.DialError{Cause: err}
+			return &conn.Error{Cause: err}
 		}
 	}
 	err := send()

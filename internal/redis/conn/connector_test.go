@@ -85,7 +85,7 @@ func forEachCall(t *testing.T, body func(t *testing.T, route *memory.Route, open
 						if call.change != nil {
 							call.change(&o.Redis)
 						}
-						o.Redis = BoundDials(o.Redis)
+						o.Redis = Bound(o.Redis)
 					})
 				}, call.do)
 			})
@@ -188,7 +188,7 @@ func TestCloseEndsAHandshakeOfRueidisItself(t *testing.T) {
 		dedicated, release := client.Dedicate()
 		route.SetLatency(100 * time.Millisecond)
 		time.AfterFunc(50*time.Millisecond, client.Close)
-		wrapped := client.(*connector).Client
+		wrapped := client.(*Connector).Client
 		_ = wrapped.Do(context.Background(), wrapped.B().Get().Key("k").Build()) // it reconnects
 		time.Sleep(5 * time.Second)
 		if err := dedicated.Do(t.Context(), dedicated.B().Ping().Build()).Error(); err != nil {
@@ -238,7 +238,7 @@ func TestCloseWaitsOnceForASilentServer(t *testing.T) {
 		g := newGuard(t, "memory", func(o *Options) { o.Redis.DialCtxFn = slowDial(route, 0, new(atomic.Int32)) })
 		burst(t.Context(), t, g.Client(), 4)
 		route.Freeze(memory.Data)
-		_ = within(t, closeGrace, func(context.Context) error { g.CloseWithin(context.Background()); return nil })
+		_ = within(t, CloseGrace, func(context.Context) error { g.CloseWithin(context.Background()); return nil })
 	})
 }
 

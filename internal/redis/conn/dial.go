@@ -17,31 +17,33 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// A conn is a connection that can be closed while it is in use.
-type conn struct {
+// A Conn is a connection that can be closed while it is in use.
+type Conn struct {
 	net.Conn
-	server  ID // zero unless the server was asked for its identity
+	Server  ID // zero unless the server was asked for its identity
 	aborted atomic.Bool
 	closed  func()
 }
 
-var errAborted = errors.New("the connection was closed because the server is no longer the one to talk to")
+// ErrAborted is the error of a read on a connection that Abort has closed.
+var ErrAborted = errors.New("the connection was closed because the server is no longer the one to talk to")
 
-func (c *conn) Read(b []byte) (int, error) {
+func (c *Conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if err != nil && c.aborted.Load() {
-		err = errAborted
+		err = ErrAborted
 	}
 	return n, err
 }
 
 // NetConn returns the underlying connection, below TLS if there is TLS.
-func (c *conn) NetConn() net.Conn { return belowTLS(c.Conn) }
+func (c *Conn) NetConn() net.Conn { return belowTLS(c.Conn) }
 
-// onClose registers a function that the first Close calls. Call it before the connection is used.
-func (c *conn) onClose(do func()) { c.closed = sync.OnceFunc(do) }
+// OnClose registers a function that the first Close calls. Call it before the connection is used.
+func (c *Conn) OnClose(do func()) { c.closed = sync.OnceFunc(do) }
 
-func (c *conn) forgetRunID() { c.server.Run = "" }
+// ForgetRunID discards a run ID that means nothing, such as one that a proxy has invented.
+func (c *Conn) ForgetRunID() { c.Server.Run = "" }
 
 func belowTLS(c net.Conn) net.Conn {
 	if secure, ok := c.(interface{ NetConn() net.Conn }); ok {
@@ -50,22 +52,23 @@ func belowTLS(c net.Conn) net.Conn {
 	return c
 }
 
-func (c *conn) Close() error {
+// Close closes the connection, after it has called the function from OnClose.
+func (c *Conn) Close() error {
 	if c.closed != nil {
 		c.closed()
 	}
 	return c.Conn.Close()
 }
 
-// abort closes the connection while it may be in use.
+// Abort closes the connection while it may be in use.
 // It bypasses TLS, whose Close would wait for a peer that may be gone.
-func (c *conn) abort() {
+func (c *Conn) Abort() {
 	c.aborted.Store(true)
 	_ = c.NetConn().Close()
 }
 
-// Dial connects to the first address of an option, as rueidis would. It sends no command.
-func Dial(ctx context.Context, option rueidis.ClientOption) (c net.Conn, err error) {
+// Connect connects to the first address of an option, as rueidis would. It sends no command.
+func Connect(ctx context.Context, option rueidis.ClientOption) (c net.Conn, err error) {
 	address, dialer := option.InitAddress[0], option.Dialer
 	dialer.KeepAlive = cmp.Or(dialer.KeepAlive, rueidis.DefaultTCPKeepAlive)
 	switch {
@@ -86,9 +89,9 @@ func Dial(ctx context.Context, option rueidis.ClientOption) (c net.Conn, err err
 	return c, err
 }
 
-// WrapDials returns a copy of option whose connections come from dial. dial receives the original option, with the
-// address, the dialer and the TLS configuration of the one connection, and can pass it to Dial.
-func WrapDials(
+// Wrap returns a copy of option whose connections come from dial. dial receives the original option, with the
+// address, the dialer and the TLS configuration of the one connection, and can pass it to Connect.
+func Wrap(
 	option rueidis.ClientOption, dial func(ctx context.Context, to rueidis.ClientOption) (net.Conn, error),
 ) rueidis.ClientOption {
 	wrapped := option
@@ -101,19 +104,19 @@ func WrapDials(
 	return wrapped
 }
 
-// withDialTimeout returns the context for one dial. Its timeout error names Dialer.Timeout, so users know what to
+// WithTimeout returns the context for one dial. Its timeout error names Dialer.Timeout, so users know what to
 // raise.
-func withDialTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+func WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	timeout = cmp.Or(timeout, rueidis.DefaultDialTimeout)
 	cause := fmt.Errorf("no connection within %v (Dialer.Timeout): %w", timeout, context.DeadlineExceeded)
 	return background.WithTimeoutCause(ctx, timeout, cause)
 }
 
-// BoundDials returns an option whose dials end with their context, and at the latest after Dialer.Timeout.
+// Bound returns an option whose dials end with their context, and at the latest after Dialer.Timeout.
 // That holds even if the user's code hangs or panics: a dial function, or a callback of the dialer or the TLS
 // configuration. A connection that arrives late is closed.
-func BoundDials(option rueidis.ClientOption) rueidis.ClientOption {
-	return WrapDials(option, dialBounded)
+func Bound(option rueidis.ClientOption) rueidis.ClientOption {
+	return Wrap(option, dialBounded)
 }
 
 func dialBounded(ctx context.Context, to rueidis.ClientOption) (net.Conn, error) {
@@ -123,10 +126,10 @@ func dialBounded(ctx context.Context, to rueidis.ClientOption) (net.Conn, error)
 	}
 	lent := background.Lend(ctx)
 	defer lent.End()
-	ctx, cancel := withDialTimeout(lent, to.Dialer.Timeout)
+	ctx, cancel := WithTimeout(lent, to.Dialer.Timeout)
 	defer cancel()
 	dialed := usercode.Go(func() (r result) {
-		r.conn, r.err = Dial(ctx, to)
+		r.conn, r.err = Connect(ctx, to)
 		return r
 	}, func(ending *usercode.Ending) result { return result{err: ending} })
 	select {

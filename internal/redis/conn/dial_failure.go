@@ -41,7 +41,7 @@ func (f *dialFailure) record(err error, refused bool) {
 		return
 	}
 	f.backoff.Min, f.backoff.Max = minDialBackoff, maxDialBackoff
-	if isRefusal(err) {
+	if IsRefusal(err) {
 		f.backoff.Max = maxRefusedBackoff
 	}
 	f.retryAt = time.Now().Add(background.Jitter(f.backoff.Next()))
@@ -108,7 +108,7 @@ func (p *Pinned) FailingSince() time.Time {
 // new ones work.
 func (p *Pinned) Check(ctx context.Context) error {
 	before := p.DialFailure()
-	if isRefusal(before) {
+	if IsRefusal(before) {
 		c, err := p.dial(ctx, p.current.Load())
 		if c != nil {
 			_ = c.Close()

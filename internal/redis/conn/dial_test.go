@@ -24,7 +24,7 @@ func TestAbandonedDialLosesItsCallersValues(t *testing.T) {
 		seen <- ctx.Value(key{})
 		return nil, io.EOF
 	}
-	_, err := Dial(ctx, BoundDials(rueidis.ClientOption{InitAddress: []string{"memory"}, DialCtxFn: dial}))
+	_, err := Connect(ctx, Bound(rueidis.ClientOption{InitAddress: []string{"memory"}, DialCtxFn: dial}))
 	close(returned)
 	if !errors.Is(err, context.Canceled) {
 		t.Errorf("the dial returned %v", err)

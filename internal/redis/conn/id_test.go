@@ -9,7 +9,7 @@ import (
 func TestRedactionKeepsWhatADialErrorProves(t *testing.T) {
 	var secrets secret.Keeper
 	secrets.Add("replica")
-	original := &DialError{ErrNotPrimary}
+	original := &Error{Cause: ErrNotPrimary}
 	err := secrets.Redact(original)
 	if err.Error() == original.Error() || !NotSent(err) || !Misdirected(err) {
 		t.Errorf("%v: NotSent is %t, and Misdirected is %t", err, NotSent(err), Misdirected(err))

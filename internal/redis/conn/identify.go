@@ -13,25 +13,25 @@ import (
 // Identify opens a connection, identifies the server, and closes the connection.
 func Identify(ctx context.Context, option rueidis.ClientOption) (ID, error) {
 	option = ShareCredentials(option, Renewal{})
-	c, err := dialAndIdentify(ctx, &option)
+	c, err := ConnectAndIdentify(ctx, &option)
 	if c == nil {
 		return ID{}, err
 	}
 	defer c.Close()
-	return c.server, err
+	return c.Server, err
 }
 
 // errCredentials means that the server was not identified, because AuthCredentialsFn failed.
 var errCredentials = errors.New("no credentials")
 
-// dialAndIdentify dials as rueidis would, and identifies the server unless AlwaysRESP2 is set. If only the
+// ConnectAndIdentify dials as rueidis would, and identifies the server unless AlwaysRESP2 is set. If only the
 // identification fails, it returns both the connection and the error. The option must come from ShareCredentials.
-func dialAndIdentify(ctx context.Context, option *rueidis.ClientOption) (*conn, error) {
-	raw, err := Dial(ctx, *option)
+func ConnectAndIdentify(ctx context.Context, option *rueidis.ClientOption) (*Conn, error) {
+	raw, err := Connect(ctx, *option)
 	if err != nil {
 		return nil, err
 	}
-	c := &conn{Conn: raw}
+	c := &Conn{Conn: raw}
 	username, password := option.Username, option.Password
 	if s := sessionOf(raw.RemoteAddr()); s != nil {
 		if s.err != nil {
@@ -40,14 +40,14 @@ func dialAndIdentify(ctx context.Context, option *rueidis.ClientOption) (*conn, 
 		username, password = s.first.Username, s.first.Password
 	}
 	if !option.AlwaysRESP2 { // a RESP2 proxy may close the connection on an unknown command
-		c.server, err = Ask(ctx, raw, username, password)
+		c.Server, err = Ask(ctx, raw, username, password)
 	}
 	return c, err
 }
 
-// isRefusal reports whether dialAndIdentify failed with an error reply or for lack of credentials, and not with a
+// IsRefusal reports whether ConnectAndIdentify failed with an error reply or for lack of credentials, and not with a
 // network error. The connection then has no outstanding reply, and can still be used.
-func isRefusal(err error) bool {
+func IsRefusal(err error) bool {
 	_, isReply := secret.AsType[reply.HandshakeError](err)
 	return isReply || errors.Is(err, errCredentials)
 }

@@ -13,7 +13,7 @@ import (
 
 // Options configure a Pinned. Redis and Timeout are required.
 type Options struct {
-	// Redis configures the connections to Redis.InitAddress[0]. It should come from BoundDials.
+	// Redis configures the connections to Redis.InitAddress[0]. It should come from Bound.
 	Redis rueidis.ClientOption
 
 	// Timeout bounds the retries of a command that no server has executed, and the commands in flight on a replaced
@@ -187,7 +187,7 @@ func (p *Pinned) Saturated() bool {
 	if p == nil {
 		return false
 	}
-	redis, ok := p.current.Load().redis.(*connector)
+	redis, ok := p.current.Load().redis.(*Connector)
 	return ok && redis.pool.isSaturated()
 }
 
@@ -208,13 +208,13 @@ func (p *Pinned) Close() {
 	p.retired.Wait()
 }
 
-// CloseWithin is Close, but aborts the connections when ctx ends or after closeGrace. On an unresponsive server,
-// rueidis would wait closeGrace for each connection in turn.
+// CloseWithin is Close, but aborts the connections when ctx ends or after CloseGrace. On an unresponsive server,
+// rueidis would wait CloseGrace for each connection in turn.
 func (p *Pinned) CloseWithin(ctx context.Context) {
 	if p == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, closeGrace)
+	ctx, cancel := context.WithTimeout(ctx, CloseGrace)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() {
 		p.current.Load().abort()

@@ -22,19 +22,19 @@ const (
 func (p *Pinned) Dial(ctx context.Context) (net.Conn, error) {
 	conns := p.current.Load()
 	c, err := p.dial(ctx, conns)
-	return conns.redis.(*connector).add(c, false, err)
+	return conns.redis.(*Connector).add(c, false, err)
 }
 
 // dial opens a connection to the server of a connSet. If the address leads to another server, dial closes that
 // connection and tries again, up to maxDials times.
-func (p *Pinned) dial(caller context.Context, conns *connSet) (*conn, error) {
-	ctx, cancel := withDialTimeout(caller, p.options.Redis.Dialer.Timeout)
+func (p *Pinned) dial(caller context.Context, conns *connSet) (*Conn, error) {
+	ctx, cancel := WithTimeout(caller, p.options.Redis.Dialer.Timeout)
 	defer cancel()
 	if p.closed.Load() {
 		return nil, rueidis.ErrClosing
 	}
 	if err := p.backoffError(); err != nil {
-		return nil, &DialError{err}
+		return nil, &Error{Cause: err}
 	}
 	rejected := make(map[string]int) // the number of rejected connections, by run ID
 	for dials := 1; ; dials++ {
@@ -42,17 +42,17 @@ func (p *Pinned) dial(caller context.Context, conns *connSet) (*conn, error) {
 		if err != nil {
 			concernsServer := caller.Err() == nil && !conns.isRetired.Load()
 			if concernsServer {
-				p.recordFailure(fmt.Errorf("connect to %s: %w", p.address(), err), isRefusal(err))
+				p.recordFailure(fmt.Errorf("connect to %s: %w", p.address(), err), IsRefusal(err))
 			}
-			return nil, &DialError{err}
+			return nil, &Error{Cause: err}
 		}
 		refusal := p.admit(c, conns)
 		if refusal == nil {
 			return c, nil
 		}
 		_ = c.Close()
-		rejected[c.server.Run]++
-		confirmed := rejected[c.server.Run] >= dialsToConfirm
+		rejected[c.Server.Run]++
+		confirmed := rejected[c.Server.Run] >= dialsToConfirm
 		if !confirmed && dials < maxDials && !conns.isRetired.Load() {
 			continue
 		}
@@ -63,18 +63,18 @@ func (p *Pinned) dial(caller context.Context, conns *connSet) (*conn, error) {
 				continue
 			}
 		}
-		p.onWrongServer(c.server, conns, refusal)
-		return nil, &DialError{refusal}
+		p.onWrongServer(c.Server, conns, refusal)
+		return nil, &Error{Cause: refusal}
 	}
 }
 
 // dialAndVerify opens one connection, identifies its server, and applies Options.Verify.
-func (p *Pinned) dialAndVerify(ctx context.Context) (*conn, error) {
-	c, err := dialAndIdentify(ctx, &p.options.Redis)
+func (p *Pinned) dialAndVerify(ctx context.Context) (*Conn, error) {
+	c, err := ConnectAndIdentify(ctx, &p.options.Redis)
 	if c == nil {
 		return nil, err
 	}
-	unknownServer := !p.live.Load() && !c.server.Same(ID{Run: p.RunID()})
+	unknownServer := !p.live.Load() && !c.Server.Same(ID{Run: p.RunID()})
 	if err == nil && unknownServer && p.options.Verify != nil {
 		err = p.options.Verify(ctx)
 	}
@@ -101,26 +101,26 @@ func (p *Pinned) disableRunIDs(conns *connSet) bool {
 }
 
 // admit accepts a connection for a connSet, or returns why the connection is rejected.
-func (p *Pinned) admit(c *conn, conns *connSet) error {
+func (p *Pinned) admit(c *Conn, conns *connSet) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ignoreRunIDs {
-		c.forgetRunID()
+		c.ForgetRunID()
 	}
 	switch {
 	case conns.isRetired.Load():
 		return ErrWrongServer
-	case c.server.Replica && !p.options.Replica:
+	case c.Server.Replica && !p.options.Replica:
 		return fmt.Errorf("%s: %w", p.address(), ErrNotPrimary)
-	case conns.server.Run != "" && !conns.server.Same(c.server):
+	case conns.server.Run != "" && !conns.server.Same(c.Server):
 		tracked := ID{Run: conns.server.Run, Replica: p.options.Replica}
 		return fmt.Errorf("%s: %w: it is the %v, but the tracking connection leads to the %v",
-			p.address(), ErrWrongServer, c.server, tracked)
+			p.address(), ErrWrongServer, c.Server, tracked)
 	case !p.live.Load() && conns.server.Run == "":
-		conns.pinTo(c.server)
+		conns.pinTo(c.Server)
 	}
 	conns.admitted()
-	p.avoidUnsafeRole(c.server)
+	p.avoidUnsafeRole(c.Server)
 	p.failure.clearError()
 	p.failure.endBackoff()
 	return nil

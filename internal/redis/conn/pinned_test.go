@@ -101,7 +101,7 @@ func TestAskSaysWhoIsThere(t *testing.T) {
 			if _, isReply := errors.AsType[reply.HandshakeError](err); isReply != test.refused || err != nil && !isReply {
 				t.Fatal(err)
 			}
-			id.roleUnsafe = false // it depends on the version
+			id.RoleUnsafe = false // it depends on the version
 			if id != test.want {
 				t.Errorf("%+v, want %+v", id, test.want)
 			}

@@ -11,28 +11,28 @@ import (
 // TrackingOption returns the rueidis option for dialing the tracking connection. Each such dial tells the Pinned which
 // server it has reached, so that Live can move the data connections there.
 func (p *Pinned) TrackingOption() rueidis.ClientOption {
-	return identifying(p.options.Redis, p.onTrackingDial)
+	return Identifying(p.options.Redis, p.onTrackingDial)
 }
 
 // ReportRunID returns an option that asks the server of each new connection for its run ID. reached receives the run
 // ID, or "" if it is unknown, before the connection is used.
 func ReportRunID(redis rueidis.ClientOption, reached func(run string)) rueidis.ClientOption {
-	return identifying(ShareCredentials(redis, Renewal{}), func(c *conn, err error) {
+	return Identifying(ShareCredentials(redis, Renewal{}), func(c *Conn, err error) {
 		if err != nil {
 			reached("")
 		} else {
-			reached(c.server.Run)
+			reached(c.Server.Run)
 		}
 	})
 }
 
-// identifying returns an option that identifies the server of each connection, and passes the result to reached.
-func identifying(redis rueidis.ClientOption, reached func(*conn, error)) rueidis.ClientOption {
+// Identifying returns an option that identifies the server of each connection, and passes the result to reached.
+func Identifying(redis rueidis.ClientOption, reached func(*Conn, error)) rueidis.ClientOption {
 	option := redis
 	option.DialFn = nil
 	option.DialCtxFn = func(ctx context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
-		c, err := dialAndIdentify(ctx, &redis)
-		if c != nil && err != nil && !isRefusal(err) {
+		c, err := ConnectAndIdentify(ctx, &redis)
+		if c != nil && err != nil && !IsRefusal(err) {
 			_ = c.Close()
 			c = nil // late replies to the failed identification would be matched to later commands
 		}
@@ -46,7 +46,7 @@ func identifying(redis rueidis.ClientOption, reached func(*conn, error)) rueidis
 }
 
 // onTrackingDial records which server a new tracking connection has reached. c is nil if no server has answered.
-func (p *Pinned) onTrackingDial(c *conn, err error) {
+func (p *Pinned) onTrackingDial(c *Conn, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err != nil {
@@ -54,10 +54,10 @@ func (p *Pinned) onTrackingDial(c *conn, err error) {
 		return
 	}
 	if p.ignoreRunIDs {
-		c.forgetRunID()
+		c.ForgetRunID()
 	}
-	p.dialed = c.server
-	p.avoidUnsafeRole(c.server)
+	p.dialed = c.Server
+	p.avoidUnsafeRole(c.Server)
 	demoted := p.dialed.Same(p.current.Load().server) && p.dialed.Replica && !p.options.Replica
 	if demoted { // after any other change, Live moves the connections
 		p.moveOn(ID{})

@@ -30,7 +30,7 @@ const (
 // own cleanup would block all users of its pool for one round trip per closed connection, and would also close
 // connections that steady traffic needs.
 type pool struct {
-	owner       *connector
+	owner       *Connector
 	base        int32 // connections that stay open without traffic
 	dialTimeout time.Duration
 	slots       chan struct{} // a semaphore: one token for each running command with a LimitedKey
@@ -52,7 +52,7 @@ type pool struct {
 // really block, as BLPOP does, because it may fall back to a shared connection.
 type LimitedKey struct{}
 
-func (p *pool) init(owner *connector, option *rueidis.ClientOption) {
+func (p *pool) init(owner *Connector, option *rueidis.ClientOption) {
 	p.owner = owner
 	p.base = int32(cmp.Or(option.BlockingPoolMinSize, idleConnections)) //nolint:gosec // a number of connections
 	p.dialTimeout = cmp.Or(option.Dialer.Timeout, rueidis.DefaultDialTimeout)
@@ -91,7 +91,7 @@ func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis
 	if c.single && ctx.Value(LimitedKey{}) != nil {
 		if !p.acquireSlot(ctx, len(commands)) {
 			if err := ctx.Err(); err != nil {
-				return FailAll(&DialError{err}, len(commands))
+				return FailAll(&Error{Cause: err}, len(commands))
 			}
 			return c.DoMulti(ctx, p.forSharing(commands)...)
 		}
@@ -100,7 +100,7 @@ func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis
 	p.enter()
 	defer p.leave()
 	for {
-		results := sendOn(c.withPurpose(ctx, useExclusive), c.Client, commands...)
+		results := Send(c.withPurpose(ctx, useExclusive), c.Client, commands...)
 		switch {
 		case !unconnected(results):
 			return results
@@ -167,7 +167,7 @@ func (p *pool) await(ctx context.Context) error {
 	if i := slices.Index(p.waiting, turn); i >= 0 {
 		p.waiting = slices.Delete(p.waiting, i, i+1)
 	}
-	return &DialError{ctx.Err()}
+	return &Error{Cause: ctx.Err()}
 }
 
 // dial puts a connection into rueidis's pool, and wakes the caller that has waited longest.
@@ -199,11 +199,11 @@ func (p *pool) dial() {
 func (p *pool) dedicate() (rueidis.DedicatedClient, func()) {
 	p.enter()
 	redis, release := p.take()
-	return untilReleased(redis, release, p.leave)
+	return UntilReleased(redis, release, p.leave)
 }
 
-// untilReleased wraps the results of Dedicate. It calls leave once, when the connection is released or closed.
-func untilReleased(redis rueidis.DedicatedClient, release, leave func()) (rueidis.DedicatedClient, func()) {
+// UntilReleased wraps the results of Dedicate. It calls leave once, when the connection is released or closed.
+func UntilReleased(redis rueidis.DedicatedClient, release, leave func()) (rueidis.DedicatedClient, func()) {
 	d := &dedicated{redis, sync.OnceFunc(leave)}
 	return d, func() {
 		release()

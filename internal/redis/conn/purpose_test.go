@@ -28,7 +28,7 @@ func (r changedRueidis) DoMulti(ctx context.Context, commands ...rueidis.Complet
 }
 
 func changeContexts(p *Pinned, change func(context.Context) context.Context) {
-	c := p.current.Load().redis.(*connector)
+	c := p.current.Load().redis.(*Connector)
 	c.Client = changedRueidis{c.Client, change}
 }
 
@@ -55,7 +55,7 @@ func TestCommandsStayPinnedIfRueidisDropsTheContext(t *testing.T) {
 	forEachCall(t, func(t *testing.T, route *memory.Route, open func(dialFunc) *Pinned, call callFunc) {
 		dial := slowDial(route, 0, new(atomic.Int32))
 		right, wrong := open(dial), open(dial)
-		wrong.onTrackingDial(&conn{server: ID{Run: "another server"}}, nil)
+		wrong.onTrackingDial(&Conn{Server: ID{Run: "another server"}}, nil)
 		for p, want := range map[*Pinned]error{right: nil, wrong: ErrWrongServer} {
 			p.Live()
 			changeContexts(p, func(context.Context) context.Context { return context.Background() })
@@ -69,7 +69,7 @@ func TestCommandsStayPinnedIfRueidisDropsTheContext(t *testing.T) {
 func TestPoolCountsDedicatedConnectionsButNotThoseOfRueidisItself(t *testing.T) {
 	virtual(t, func(t *testing.T, route *memory.Route) {
 		p := newGuard(t, "memory", func(o *Options) { o.Redis.DialCtxFn = slowDial(route, 0, new(atomic.Int32)) })
-		c := p.current.Load().redis.(*connector)
+		c := p.current.Load().redis.(*Connector)
 		_, release := c.Dedicate()
 		release()
 		testutil.Check(t, setShared(context.Background(), c.Client))

@@ -39,7 +39,7 @@ func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) (re
 		if !unsent && !refused {
 			return results
 		}
-		futileRead := errors.Is(first, ErrStillReplica) && onlyReads(commands)
+		futileRead := errors.Is(first, ErrStillReplica) && OnlyReads(commands)
 		if futileRead || !retry.wait(ctx) {
 			return results
 		}
@@ -92,7 +92,7 @@ func (c *Client) save(commands []rueidis.Completed) *savedCommands {
 	size, writes := 0, false
 	for i := range commands {
 		size += len(commands[i].Commands())
-		writes = writes || mayWrite(&commands[i])
+		writes = writes || MayWrite(&commands[i])
 	}
 	if !writes || !c.retryable(commands) {
 		return nil
@@ -144,14 +144,15 @@ func (s *savedCommands) rebuild(
 	return commands, positions
 }
 
-// mayWrite reports whether a command may be a write. It also checks the name, because a read that is flagged Blocking,
+// MayWrite reports whether a command may be a write. It also checks the name, because a read that is flagged Blocking,
 // to get an exclusive connection, cannot be flagged read-only.
-func mayWrite(command *rueidis.Completed) bool {
+func MayWrite(command *rueidis.Completed) bool {
 	return !command.IsReadOnly() && !slices.Contains([]string{"GET", "MGET", "PTTL", "TYPE"}, command.Commands()[0])
 }
 
-func onlyReads(commands []rueidis.Completed) bool {
-	return !slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return mayWrite(&command) })
+// OnlyReads reports whether none of the commands may be a write.
+func OnlyReads(commands []rueidis.Completed) bool {
+	return !slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return MayWrite(&command) })
 }
 
 // isTransaction reports whether the commands are exactly one transaction.

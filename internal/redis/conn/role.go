@@ -36,7 +36,7 @@ func (c *Client) needsRoleCheck(ctx context.Context, conns *connSet, commands []
 func (p *Pinned) AvoidsRole() bool { return p.avoidsRole.Load() }
 
 func (p *Pinned) avoidUnsafeRole(server ID) {
-	if server.roleUnsafe {
+	if server.RoleUnsafe {
 		p.avoidsRole.Store(true)
 	}
 	p.identified.Store(true)
@@ -65,7 +65,7 @@ func (p *Pinned) sendWithRoleCheck(
 	}
 	if roleIn(replies[0]).NotPrimary() { // a server that reports no role counts as a primary
 		p.onReadOnly(conns, ErrNotPrimary)
-		return FailAll(&DialError{ErrNotPrimary}, len(commands))
+		return FailAll(&Error{Cause: ErrNotPrimary}, len(commands))
 	}
 	return replies[1:]
 }

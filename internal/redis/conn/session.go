@@ -43,7 +43,7 @@ func ShareCredentials(option rueidis.ClientOption, renewal Renewal) rueidis.Clie
 	}
 	guarded := usercode.Redis(option)
 	all := &issuers{renewal: renewal, ask: guarded.AuthCredentialsFn, byAddress: make(map[string]*issuer)}
-	option.DialFn, option.DialCtxFn = nil, WrapDials(guarded, all.dial).DialCtxFn
+	option.DialFn, option.DialCtxFn = nil, Wrap(guarded, all.dial).DialCtxFn
 	option.AuthCredentialsFn = func(about rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
 		if s := sessionOf(about.Address); s != nil {
 			return s.credentials()
@@ -64,7 +64,7 @@ type issuers struct {
 
 // dial opens a connection and gets its credentials, unless an inner ShareCredentials has already done so.
 func (all *issuers) dial(ctx context.Context, to rueidis.ClientOption) (net.Conn, error) {
-	raw, err := Dial(ctx, to)
+	raw, err := Connect(ctx, to)
 	if err != nil || sessionOf(raw.RemoteAddr()) != nil {
 		return raw, err
 	}

@@ -46,7 +46,7 @@ func (p *Pinned) subscriptionsOf(t *term) *connSet {
 	defer t.mu.Unlock()
 	if t.subscriptions == nil && t.ended.Err() == nil {
 		// connect cannot fail, because New has accepted the same options.
-		t.subscriptions, _ = p.connect(func(ctx context.Context) (*conn, error) { return p.dial(ctx, p.current.Load()) })
+		t.subscriptions, _ = p.connect(func(ctx context.Context) (*Conn, error) { return p.dial(ctx, p.current.Load()) })
 	}
 	return t.subscriptions
 }

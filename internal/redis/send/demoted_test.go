@@ -56,7 +56,7 @@ func TestOnlyAClusterRedirectsAReadThatMissedADemotedServer(t *testing.T) {
 					check(t, err)
 					routes.redirector, routes.slotted, client.Replica = client.Redis, c.cluster, c.replica
 					defer routes.redirector.Close()
-					client.SetRedis(conn.Failing(&conn.DialError{Cause: c.dialErr}))
+					client.SetRedis(conn.Failing(&conn.Error{Cause: c.dialErr}))
 
 					message, direct, err := read(t.Context(), client)
 					if !errors.Is(err, c.wantErr) {

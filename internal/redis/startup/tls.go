@@ -100,11 +100,11 @@ func speaksTLS(ctx context.Context, server rueidis.ClientOption) bool {
 			return nil
 		},
 	}
-	_, _ = conn.Identify(ctx, conn.BoundDials(server))
+	_, _ = conn.Identify(ctx, conn.Bound(server))
 	return presented.Load() && ctx.Err() == nil
 }
 
 func speaksPlaintext(ctx context.Context, server rueidis.ClientOption) bool {
-	_, err := conn.Identify(ctx, conn.BoundDials(server))
+	_, err := conn.Identify(ctx, conn.Bound(server))
 	return err == nil || reply.Classify(err) != reply.None
 }

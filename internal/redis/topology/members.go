@@ -75,7 +75,7 @@ func CheckingDials(option rueidis.ClientOption, check func(ctx context.Context, 
 		// Check after the dial. Otherwise another server could take the address between the check and the dial.
 		if err := check(ctx, address); err != nil {
 			_ = raw.Close()
-			return nil, &conn.DialError{Cause: err}
+			return nil, &conn.Error{Cause: err}
 		}
 		return raw, nil
 	}
@@ -85,5 +85,5 @@ func CheckingDials(option rueidis.ClientOption, check func(ctx context.Context, 
 // dial makes the connection that rueidis has asked a DialCtxFn for.
 func dial(ctx context.Context, option rueidis.ClientOption, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
 	option.InitAddress, option.Dialer, option.TLSConfig = []string{address}, *dialer, secure
-	return conn.Dial(ctx, option)
+	return conn.Connect(ctx, option)
 }

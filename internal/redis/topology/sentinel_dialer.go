@@ -74,7 +74,7 @@ func (s *sentinelDialer) wrap(option rueidis.ClientOption) rueidis.ClientOption 
 		s.mu.Unlock()
 		if !known {
 			s.doubt()
-			return nil, &conn.DialError{Cause: conn.ErrWrongServer}
+			return nil, &conn.Error{Cause: conn.ErrWrongServer}
 		}
 		address = primary
 		raw, err := dial(ctx, base, address, dialer, secure)
@@ -88,7 +88,7 @@ func (s *sentinelDialer) wrap(option rueidis.ClientOption) rueidis.ClientOption 
 		defer s.mu.Unlock()
 		if s.former[address] {
 			_ = raw.Close()
-			return nil, &conn.DialError{Cause: conn.ErrWrongServer}
+			return nil, &conn.Error{Cause: conn.ErrWrongServer}
 		}
 		c := &sentinelConn{raw, address, s}
 		lists.Put(&s.open, c, true)

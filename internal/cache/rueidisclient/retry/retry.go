@@ -278,12 +278,12 @@ func (p Policy) withRueidisError(result rueidis.RedisResult) rueidis.RedisResult
 		return result
 	}
 	switch secret.Unredacted(err).(type) { //nolint:errorlint // an error that wraps one of these says more
-	case *conn.DialError, *rueidis.RedisError:
+	case *conn.Error, *rueidis.RedisError:
 		if text, ok := reply.Text(err); ok && rueidismsg.Check() == nil {
 			return rueidis.NewErrorResult(rueidismsg.Error(p.Pool.Secrets.Hide(text)))
 		}
 	}
-	if unsent, ok := err.(*conn.DialError); ok { //nolint:errorlint // as above
+	if unsent, ok := err.(*conn.Error); ok { //nolint:errorlint // as above
 		err = unsent.Cause
 		result = rueidis.NewErrorResult(err)
 	}

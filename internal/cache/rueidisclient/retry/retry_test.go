@@ -57,7 +57,7 @@ func resultOfText(text string) rueidis.RedisResult {
 	case "unowned":
 		return rueidis.NewErrorResult(rueidis.ErrNoSlot)
 	case "full":
-		return rueidis.NewErrorResult(&conn.DialError{Cause: reply.HandshakeError("max number of clients reached")})
+		return rueidis.NewErrorResult(&conn.Error{Cause: reply.HandshakeError("max number of clients reached")})
 	}
 	return rueidis.NewResult(rueidis.RedisMessage(*rueidismsg.Error(text)), nil)
 }
@@ -135,7 +135,7 @@ func TestARedactedReplyIsARedisError(t *testing.T) {
 	secrets.Add("sesame")
 	for _, err := range []error{
 		secrets.Redact(rueidismsg.Error("NOPERM sesame")),
-		&conn.DialError{Cause: reply.HandshakeError("NOPERM sesame")},
+		&conn.Error{Cause: reply.HandshakeError("NOPERM sesame")},
 	} {
 		if got, ok := rueidis.IsRedisErr(p.withRueidisError(rueidis.NewErrorResult(err)).Error()); !ok || got.Error() != "NOPERM ***" {
 			t.Errorf("%T becomes %v", err, got)
