@@ -17,7 +17,9 @@ import (
 // noKey is the slot of a command without keys, from the builder of a cluster client. An early command's slot is higher.
 const noKey = keyslot.Count
 
-func isEarly(command rueidis.Completed) bool { return command.Slot() > noKey }
+// IsEarly reports whether a command comes from the builder of a client that is no cluster client. A cluster client
+// would panic on its slot.
+func IsEarly(command rueidis.Completed) bool { return command.Slot() > noKey }
 
 // ClusterSlot returns the slot that the builder of a cluster client would have given to a command with these arguments
 // and this slot. It returns keyslot.Count for a command without keys.
@@ -34,15 +36,16 @@ func ClusterSlot(parts []string, slot uint16) uint16 {
 	return slot
 }
 
-// routable returns the command, or a copy if it is early and the connSet leads to a cluster.
-func (conns *connSet) routable(command rueidis.Completed) rueidis.Completed {
-	if !conns.cluster || !isEarly(command) {
+// ForCluster returns an early command's copy from b, which is the builder of a cluster client. It returns any other
+// command unchanged.
+func ForCluster(b rueidis.Builder, command rueidis.Completed) rueidis.Completed {
+	if !IsEarly(command) {
 		return command
 	}
-	b, parts := conns.redis.B(), command.Commands()
 	if command.NoReply() {
 		return cloneSubscription(b, command)
 	}
+	parts := command.Commands()
 	copied := Rebuild(b, parts, FlagsOf(command))
 	if slot := ClusterSlot(parts, command.Slot()); slot != noKey {
 		return InSlot(copied, slot)
@@ -50,9 +53,17 @@ func (conns *connSet) routable(command rueidis.Completed) rueidis.Completed {
 	return copied
 }
 
+// routable returns the command, or a copy if it is early and the connSet leads to a cluster.
+func (conns *connSet) routable(command rueidis.Completed) rueidis.Completed {
+	if !conns.cluster {
+		return command
+	}
+	return ForCluster(conns.redis.B(), command)
+}
+
 // allRoutable is routable for a pipeline. It does not change the caller's slice.
 func (conns *connSet) allRoutable(commands []rueidis.Completed) []rueidis.Completed {
-	if !conns.cluster || !slices.ContainsFunc(commands, isEarly) {
+	if !conns.cluster || !slices.ContainsFunc(commands, IsEarly) {
 		return commands
 	}
 	return lists.Map(commands, conns.routable)

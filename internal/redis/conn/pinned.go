@@ -181,14 +181,14 @@ func (p *Pinned) onReadOnly(conns *connSet, refusal error) {
 	}
 }
 
-// Saturated reports whether the library's own commands already use maxExclusive exclusive connections, so that another
-// would have to wait.
+// Saturated reports whether the library's own commands already use all the exclusive connections that they
+// may, so that another would have to wait.
 func (p *Pinned) Saturated() bool {
 	if p == nil {
 		return false
 	}
 	redis, ok := p.current.Load().redis.(*Connector)
-	return ok && redis.pool.isSaturated()
+	return ok && redis.Saturated()
 }
 
 // Close closes all connections of the client. As with rueidis, commands in flight may still get their replies.

@@ -22,7 +22,7 @@ const (
 func (p *Pinned) Dial(ctx context.Context) (net.Conn, error) {
 	conns := p.current.Load()
 	c, err := p.dial(ctx, conns)
-	return conns.redis.(*Connector).add(c, false, err)
+	return conns.redis.(*Connector).Adopt(c, err)
 }
 
 // dial opens a connection to the server of a connSet. If the address leads to another server, dial closes that

@@ -67,8 +67,6 @@ func (p *pool) counts(dial purpose) bool {
 
 func (p *pool) isIdle() bool { return p.busy.Load() == 0 }
 
-func (p *pool) isSaturated() bool { return len(p.slots) == maxExclusive }
-
 // enter counts a caller until it calls leave.
 func (p *pool) enter() {
 	busy := p.busy.Add(1)
