@@ -15,6 +15,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/routetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
@@ -79,12 +80,15 @@ func countAuth(route *memory.Route, password string) *atomic.Int32 {
 }
 
 func TestClientsShareCredentialsAndOneRenewal(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memory.Route) {
+	routetest.Virtual(t, func(t *testing.T, route *memory.Route) {
 		route.SetLatency(time.Millisecond)
 		var tokens tokenService
 		tokens.say(token("", "first", time.Minute))
 		option, renewed := tokens.serve(route.Option()), countAuth(route, "second")
-		burst(t.Context(), t, newGuard(t, "memory", func(o *Options) { o.Redis = option }).Client(), 3)
+		pinned, err := New(Options{Redis: option, Timeout: testutil.Patience})
+		testutil.Check(t, err)
+		t.Cleanup(pinned.Close)
+		routetest.Burst(t.Context(), t, pinned.Client(), 3)
 		newClient(t, option)
 		if n := tokens.asked.Load(); n != 1 {
 			t.Errorf("%d requests for four connections, want 1", n)
@@ -111,17 +115,17 @@ func TestFailedRenewalKeepsConnections(t *testing.T) {
 		"RefreshAfter in the past": {token("", "first", -time.Hour), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtual(t, func(t *testing.T, route *memory.Route) {
+			routetest.Virtual(t, func(t *testing.T, route *memory.Route) {
 				var tokens tokenService
 				var dials atomic.Int32
 				tokens.say(token("", "first", time.Second))
 				option, renewed := route.Option(), countAuth(route, "second")
-				option.DialCtxFn = slowDial(route, 0, &dials)
+				option.DialCtxFn = routetest.SlowDial(route, 0, &dials)
 				client := newClient(t, tokens.serve(option))
 				tokens.say(test.answer)
 				time.Sleep(20 * time.Second)
-				testutil.Check(t, setShared(t.Context(), client))
-				testutil.Check(t, within(t, 2*time.Second, func(ctx context.Context) error { return getExclusive(ctx, client) })) // a new connection
+				testutil.Check(t, routetest.SetShared(t.Context(), client))
+				testutil.Check(t, routetest.Within(t, 2*time.Second, func(ctx context.Context) error { return routetest.GetExclusive(ctx, client) })) // a new connection
 				if asked, dialed := tokens.asked.Load(), dials.Load(); asked < 4 || asked > 26 || dialed != 2 {
 					t.Errorf("%d requests in 20 s and %d dials, want 4 to 26, and 2", asked, dialed)
 				}
@@ -139,12 +143,12 @@ func TestFailedRenewalKeepsConnections(t *testing.T) {
 }
 
 func TestEachDialAsksWithoutRefreshAfter(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memory.Route) {
+	routetest.Virtual(t, func(t *testing.T, route *memory.Route) {
 		route.SetLatency(time.Millisecond)
 		var tokens tokenService
 		tokens.say(func() (rueidis.AuthCredentials, error) { return rueidis.AuthCredentials{Password: "once"}, nil })
 		client := newClient(t, tokens.serve(route.Option()))
-		burst(t.Context(), t, client, 3)
+		routetest.Burst(t.Context(), t, client, 3)
 		time.Sleep(time.Minute)
 		if n := tokens.asked.Load(); n != 4 {
 			t.Errorf("%d requests for 4 connections", n)
@@ -156,11 +160,11 @@ func TestEachDialAsksWithoutRefreshAfter(t *testing.T) {
 		})
 		route.Cut(memory.All)
 		time.Sleep(3 * time.Second) // rueidis drops the broken connections
-		read := func(ctx context.Context) error { return getExclusive(ctx, client) }
-		if err := within(t, 300*time.Millisecond, read); !errors.Is(err, context.DeadlineExceeded) {
+		read := func(ctx context.Context) error { return routetest.GetExclusive(ctx, client) }
+		if err := routetest.Within(t, 300*time.Millisecond, read); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("an impatient caller got %v", err)
 		}
-		if err := within(t, 6*time.Second, read); !errors.Is(err, ErrSlowCredentials) {
+		if err := routetest.Within(t, 6*time.Second, read); !errors.Is(err, ErrSlowCredentials) {
 			t.Errorf("a patient caller got %v", err)
 		}
 	})
@@ -179,7 +183,7 @@ func TestRejectedCredentialsAreNotShared(t *testing.T) {
 	}
 	newClient(t, option)
 	newClient(t, option)
-	testutil.Check(t, setShared(t.Context(), old))
+	testutil.Check(t, routetest.SetShared(t.Context(), old))
 	if n := tokens.asked.Load(); n != 2 {
 		t.Errorf("%d requests, want 2", n)
 	}

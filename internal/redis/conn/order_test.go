@@ -12,6 +12,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	"github.com/go-nearcache/nearcache/internal/testenv/routetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
@@ -40,7 +41,7 @@ func openWithSmallRing(t *testing.T, route *memory.Route, single bool, change fu
 func forEachKind(t *testing.T, body func(t *testing.T, route *memory.Route, single bool)) {
 	for name, single := range map[string]bool{"one server": true, "several servers": false} {
 		t.Run(name, func(t *testing.T) {
-			virtual(t, func(t *testing.T, route *memory.Route) { body(t, route, single) })
+			routetest.Virtual(t, func(t *testing.T, route *memory.Route) { body(t, route, single) })
 		})
 	}
 }
@@ -103,18 +104,18 @@ func TestTimedOutWritesStayFewAndInOrder(t *testing.T) {
 
 // Only a write that meets a full queue waits beyond its deadline.
 func TestOtherDetachedCallsKeepTheirDeadline(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memory.Route) {
+	routetest.Virtual(t, func(t *testing.T, route *memory.Route) {
 		client := openWithSmallRing(t, route, false, nil)
-		expectTimeout := func(what string, call callFunc) {
+		expectTimeout := func(what string, call routetest.Call) {
 			t.Helper()
-			err := within(t, hasty, func(ctx context.Context) error { return call(ctx, client) })
+			err := routetest.Within(t, hasty, func(ctx context.Context) error { return call(ctx, client) })
 			if !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("%s returned %v", what, err)
 			}
 		}
 		route.Freeze(memory.All)
 		defer route.Freeze(memory.None)
-		expectTimeout("a write with room in the queue", setShared)
+		expectTimeout("a write with room in the queue", routetest.SetShared)
 		for range 2 * ringSize {
 			expectTimeout("a read", getShared)
 		}
@@ -131,15 +132,15 @@ func TestDetachedWriteLeavesDuringADial(t *testing.T) {
 			}
 		})
 		client := openWithSmallRing(t, route, single, func(o *rueidis.ClientOption) {
-			o.DialCtxFn, o.Dialer.Timeout = slowDial(route, time.Second, &dials), time.Minute
+			o.DialCtxFn, o.Dialer.Timeout = routetest.SlowDial(route, time.Second, &dials), time.Minute
 		})
-		write := func(ctx context.Context) error { return setShared(ctx, client) }
-		testutil.Check(t, within(t, hasty, write))
+		write := func(ctx context.Context) error { return routetest.SetShared(ctx, client) }
+		testutil.Check(t, routetest.Within(t, hasty, write))
 		route.Cut(memory.All)
 		route.SetLatency(hasty) // the handshake outlasts a caller too
 		time.Sleep(time.Second)
 		for range 21 { // until the middle of the handshake
-			if err := within(t, hasty, write); !errors.Is(err, context.DeadlineExceeded) {
+			if err := routetest.Within(t, hasty, write); !errors.Is(err, context.DeadlineExceeded) {
 				t.Fatalf("during the dial: %v", err)
 			}
 		}
@@ -147,7 +148,7 @@ func TestDetachedWriteLeavesDuringADial(t *testing.T) {
 		if dialed, sent := dials.Load(), sets.Load(); dialed != 2 || sent != 1 {
 			t.Errorf("%d dials and %d writes, want 2 and 1", dialed, sent)
 		}
-		testutil.Check(t, within(t, time.Second, write))
+		testutil.Check(t, routetest.Within(t, time.Second, write))
 	})
 }
 

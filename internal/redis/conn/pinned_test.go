@@ -17,7 +17,6 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
@@ -70,43 +69,6 @@ func holds(t *testing.T, s *redistest.Server, key string) bool {
 		t.Fatal(err)
 	}
 	return n == 1
-}
-
-func TestAskSaysWhoIsThere(t *testing.T) {
-	s := redistest.Start(t, redistest.Config{
-		Password: "secret",
-		Users:    []string{"blind on >pass ~* +@all -info", "old on >pass ~* +@all -hello"},
-	})
-	replica := redistest.StartReplica(t, s, redistest.Config{})
-	run := redistest.InfoField(text(t, s, "INFO", "server"), "run_id")
-	for _, test := range []struct {
-		name, username, password string
-		server                   *redistest.Server
-		want                     ID
-		refused                  bool
-	}{
-		{name: "primary", password: "secret", server: s, want: ID{Run: run}},
-		{name: "replica", server: replica, want: ID{Run: redistest.InfoField(text(t, replica, "INFO", "server"), "run_id"), Replica: true}},
-		{name: "no right to INFO", username: "blind", password: "pass", server: s},
-		{name: "no password", server: s, refused: true},
-		{name: "wrong password", password: "wrong", server: s, refused: true},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			conn, err := net.Dial("tcp", test.server.Addr())
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer conn.Close()
-			id, err := Ask(t.Context(), conn, test.username, test.password)
-			if _, isReply := errors.AsType[reply.HandshakeError](err); isReply != test.refused || err != nil && !isReply {
-				t.Fatal(err)
-			}
-			id.RoleUnsafe = false // it depends on the version
-			if id != test.want {
-				t.Errorf("%+v, want %+v", id, test.want)
-			}
-		})
-	}
 }
 
 func text(t *testing.T, s *redistest.Server, command ...string) string {
@@ -457,19 +419,6 @@ func TestALinkIsGivenNoConnectionWithAnswersToCome(t *testing.T) {
 	if err := s.Resume(); err != nil {
 		t.Fatal(err)
 	}
-}
-
-// A connection that a caller had no time to wait for says nothing of the server.
-func TestAHurriedCallerMakesNoTrouble(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memory.Route) {
-		g := newGuard(t, "memory", func(o *Options) { o.Redis.DialCtxFn = slowDial(route, time.Second, new(atomic.Int32)) })
-		if err := within(t, 10*time.Millisecond, func(ctx context.Context) error { return getExclusive(ctx, g.Client()) }); !errors.Is(err, context.DeadlineExceeded) || !NotSent(err) {
-			t.Errorf("%v, want that there was no time", err)
-		}
-		if trouble := g.DialFailure(); trouble != nil {
-			t.Errorf("all others are told of trouble: %v", trouble)
-		}
-	})
 }
 
 // A proxy answers INFO by itself, with another run ID for each connection. The role has to do then.

@@ -12,9 +12,13 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	"github.com/go-nearcache/nearcache/internal/testenv/routetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
-	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
+
+func setKey(ctx context.Context, c rueidis.Client, key string) error {
+	return c.Do(ctx, c.B().Set().Key(key).Value("v").Build()).Error()
+}
 
 // rueidis dials a shared connection with the context of the first command that needs it. The other commands wait for that dial.
 func TestWriteOutlivesTheDialOfAnotherCaller(t *testing.T) {
@@ -23,21 +27,15 @@ func TestWriteOutlivesTheDialOfAnotherCaller(t *testing.T) {
 	// The first caller leaves in this phase of the dial.
 	for phase, timeout := range map[string]time.Duration{"identity check": latency, "HELLO": 3 * latency} {
 		t.Run(phase, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
-				t.Cleanup(func() { time.Sleep(time.Minute) }) // rueidis has goroutines that sleep after Close
-				server := memory.New()
-				t.Cleanup(server.Close)
-				route := server.NewRoute()
+			routetest.Virtual(t, func(t *testing.T, route *memory.Route) {
 				var writes atomic.Int32
 				route.Observe(func(command []string) {
 					if slices.Contains(command, "patient") {
 						writes.Add(1)
 					}
 				})
-				client := newGuard(t, "memory", func(o *Options) {
-					o.Redis.DialCtxFn, o.Redis.PipelineMultiplex = route.Option().DialCtxFn, -1
-				}).Client()
-				testutil.Check(t, set(t.Context(), client, "first"))
+				client := openLazy(t, route.Option().DialCtxFn, oneSharedConnection)
+				testutil.Check(t, setKey(t.Context(), client, "first"))
 				route.Cut(memory.All)
 				time.Sleep(time.Second)
 				route.SetLatency(latency)
@@ -45,9 +43,9 @@ func TestWriteOutlivesTheDialOfAnotherCaller(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), timeout)
 				defer cancel()
 				hasty := make(chan error, 1)
-				go func() { hasty <- set(ctx, client, "hasty") }()
+				go func() { hasty <- setKey(ctx, client, "hasty") }()
 				time.Sleep(time.Millisecond)
-				if err := set(t.Context(), client, "patient"); err != nil || writes.Load() != 1 {
+				if err := setKey(t.Context(), client, "patient"); err != nil || writes.Load() != 1 {
 					t.Errorf("the write without a deadline was sent %d times, and returned %v", writes.Load(), err)
 				}
 				if err := <-hasty; !errors.Is(err, context.DeadlineExceeded) {
@@ -59,15 +57,11 @@ func TestWriteOutlivesTheDialOfAnotherCaller(t *testing.T) {
 }
 
 func TestOnlyConcurrentCommandsDialFurtherSharedConnections(t *testing.T) {
-	virtual(t, func(t *testing.T, route *memory.Route) {
+	routetest.Virtual(t, func(t *testing.T, route *memory.Route) {
 		const connections = 4
 		route.SetLatency(time.Millisecond)
 		var dials atomic.Int32
-		g := newGuard(t, "memory", func(o *Options) {
-			o.Redis.DialCtxFn, o.Redis.PipelineMultiplex = slowDial(route, 0, &dials), 2
-		})
-		g.Live() // otherwise each command follows a role check, which has no key
-		client := g.Client()
+		client := openLazy(t, routetest.SlowDial(route, 0, &dials), func(o *rueidis.ClientOption) { o.PipelineMultiplex = 2 })
 		get := client.B().Get().Key("k").Build().Pin()
 		pipeline := rueidis.Commands{get, get}
 		for range 20 {
