@@ -2,11 +2,10 @@ package conn
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/redis/rueidis"
-
-	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 )
 
 // Flags are the properties of a rueidis command beside its arguments and its slot.
@@ -43,6 +42,17 @@ func FlagsOf(command rueidis.Completed) (flags Flags) {
 	return flags
 }
 
+// MayWrite reports whether a command may be a write. It also checks the name, because a read that is flagged Blocking,
+// to get an exclusive connection, cannot be flagged read-only.
+func MayWrite(command *rueidis.Completed) bool {
+	return !command.IsReadOnly() && !slices.Contains([]string{"GET", "MGET", "PTTL", "TYPE"}, command.Commands()[0])
+}
+
+// OnlyReads reports whether none of the commands may be a write.
+func OnlyReads(commands []rueidis.Completed) bool {
+	return !slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return MayWrite(&command) })
+}
+
 // Rebuild makes a command from a copy of another's arguments. It sets no slot, and cannot build a subscription.
 //
 // A command that is sent twice needs a copy, because rueidis recycles an answered command. rueidis's Pin would prevent
@@ -66,15 +76,6 @@ func Rebuild(b rueidis.Builder, parts []string, flags Flags) (command rueidis.Co
 		command = command.UnblockOnCancel()
 	}
 	return command
-}
-
-// InSlot returns the command with another slot, which may be the result of any command's Slot method.
-func InSlot(command rueidis.Completed, slot uint16) rueidis.Completed {
-	if command.Slot() == slot {
-		return command
-	}
-	key := keyslot.ShortKey(slot % keyslot.Count) // the higher bits are flags
-	return command.SetSlot(string(key[:]))
 }
 
 // clone returns a command with the same arguments, flags and slot. Only the bytes of the arguments are shared.

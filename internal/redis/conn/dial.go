@@ -4,11 +4,8 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"net"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -16,56 +13,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
-
-// A Conn is a connection that can be closed while it is in use.
-type Conn struct {
-	net.Conn
-	Server  ID // zero unless the server was asked for its identity
-	aborted atomic.Bool
-	closed  func()
-}
-
-// ErrAborted is the error of a read on a connection that Abort has closed.
-var ErrAborted = errors.New("the connection was closed because the server is no longer the one to talk to")
-
-func (c *Conn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if err != nil && c.aborted.Load() {
-		err = ErrAborted
-	}
-	return n, err
-}
-
-// NetConn returns the underlying connection, below TLS if there is TLS.
-func (c *Conn) NetConn() net.Conn { return belowTLS(c.Conn) }
-
-// OnClose registers a function that the first Close calls. Call it before the connection is used.
-func (c *Conn) OnClose(do func()) { c.closed = sync.OnceFunc(do) }
-
-// ForgetRunID discards a run ID that means nothing, such as one that a proxy has invented.
-func (c *Conn) ForgetRunID() { c.Server.Run = "" }
-
-func belowTLS(c net.Conn) net.Conn {
-	if secure, ok := c.(interface{ NetConn() net.Conn }); ok {
-		return secure.NetConn()
-	}
-	return c
-}
-
-// Close closes the connection, after it has called the function from OnClose.
-func (c *Conn) Close() error {
-	if c.closed != nil {
-		c.closed()
-	}
-	return c.Conn.Close()
-}
-
-// Abort closes the connection while it may be in use.
-// It bypasses TLS, whose Close would wait for a peer that may be gone.
-func (c *Conn) Abort() {
-	c.aborted.Store(true)
-	_ = c.NetConn().Close()
-}
 
 // Connect connects to the first address of an option, as rueidis would. It sends no command.
 func Connect(ctx context.Context, option rueidis.ClientOption) (c net.Conn, err error) {

@@ -2,7 +2,9 @@ package conn
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
+	"net"
 
 	"github.com/redis/rueidis"
 
@@ -19,6 +21,37 @@ func Identify(ctx context.Context, option rueidis.ClientOption) (ID, error) {
 	}
 	defer c.Close()
 	return c.Server, err
+}
+
+// ReportRunID returns an option that asks the server of each new connection for its run ID. reached receives the run
+// ID, or "" if it is unknown, before the connection is used.
+func ReportRunID(redis rueidis.ClientOption, reached func(run string)) rueidis.ClientOption {
+	return Identifying(ShareCredentials(redis, Renewal{}), func(c *Conn, err error) {
+		if err != nil {
+			reached("")
+		} else {
+			reached(c.Server.Run)
+		}
+	})
+}
+
+// Identifying returns an option that identifies the server of each connection, and passes the result to reached.
+func Identifying(redis rueidis.ClientOption, reached func(*Conn, error)) rueidis.ClientOption {
+	option := redis
+	option.DialFn = nil
+	option.DialCtxFn = func(ctx context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
+		c, err := ConnectAndIdentify(ctx, &redis)
+		if c != nil && err != nil && !IsRefusal(err) {
+			_ = c.Close()
+			c = nil // late replies to the failed identification would be matched to later commands
+		}
+		reached(c, err)
+		if c == nil {
+			return nil, err
+		}
+		return c, nil // after a refusal, the tracker's own handshake reports the same error
+	}
+	return option
 }
 
 // errCredentials means that the server was not identified, because AuthCredentialsFn failed.

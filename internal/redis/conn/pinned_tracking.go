@@ -1,48 +1,11 @@
 package conn
 
-import (
-	"context"
-	"crypto/tls"
-	"net"
-
-	"github.com/redis/rueidis"
-)
+import "github.com/redis/rueidis"
 
 // TrackingOption returns the rueidis option for dialing the tracking connection. Each such dial tells the Pinned which
 // server it has reached, so that Live can move the data connections there.
 func (p *Pinned) TrackingOption() rueidis.ClientOption {
 	return Identifying(p.options.Redis, p.onTrackingDial)
-}
-
-// ReportRunID returns an option that asks the server of each new connection for its run ID. reached receives the run
-// ID, or "" if it is unknown, before the connection is used.
-func ReportRunID(redis rueidis.ClientOption, reached func(run string)) rueidis.ClientOption {
-	return Identifying(ShareCredentials(redis, Renewal{}), func(c *Conn, err error) {
-		if err != nil {
-			reached("")
-		} else {
-			reached(c.Server.Run)
-		}
-	})
-}
-
-// Identifying returns an option that identifies the server of each connection, and passes the result to reached.
-func Identifying(redis rueidis.ClientOption, reached func(*Conn, error)) rueidis.ClientOption {
-	option := redis
-	option.DialFn = nil
-	option.DialCtxFn = func(ctx context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
-		c, err := ConnectAndIdentify(ctx, &redis)
-		if c != nil && err != nil && !IsRefusal(err) {
-			_ = c.Close()
-			c = nil // late replies to the failed identification would be matched to later commands
-		}
-		reached(c, err)
-		if c == nil {
-			return nil, err
-		}
-		return c, nil // after a refusal, the tracker's own handshake reports the same error
-	}
-	return option
 }
 
 // onTrackingDial records which server a new tracking connection has reached. c is nil if no server has answered.

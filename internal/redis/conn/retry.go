@@ -144,17 +144,6 @@ func (s *savedCommands) rebuild(
 	return commands, positions
 }
 
-// MayWrite reports whether a command may be a write. It also checks the name, because a read that is flagged Blocking,
-// to get an exclusive connection, cannot be flagged read-only.
-func MayWrite(command *rueidis.Completed) bool {
-	return !command.IsReadOnly() && !slices.Contains([]string{"GET", "MGET", "PTTL", "TYPE"}, command.Commands()[0])
-}
-
-// OnlyReads reports whether none of the commands may be a write.
-func OnlyReads(commands []rueidis.Completed) bool {
-	return !slices.ContainsFunc(commands, func(command rueidis.Completed) bool { return MayWrite(&command) })
-}
-
 // isTransaction reports whether the commands are exactly one transaction.
 func isTransaction(parts [][]string) bool {
 	last := len(parts) - 1

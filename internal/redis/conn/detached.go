@@ -1,0 +1,85 @@
+package conn
+
+import (
+	"context"
+
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+)
+
+// A detachedCall delivers the outcome of a sender that runs on another goroutine.
+type detachedCall struct {
+	ctx     *callContext
+	ordered bool // the commands must not overtake the caller's next ones
+	ended   chan outcome
+}
+
+type outcome struct {
+	results  []rueidis.RedisResult
+	panicked any
+}
+
+// detach starts a detachedCall. missing means that the caller has just found no connection.
+func (c *Connector) detach(lent *background.Loan, missing, ordered bool, send sender) detachedCall {
+	call := detachedCall{ctx: c.withPurpose(lent, useShared), ordered: ordered, ended: make(chan outcome, 1)}
+	dialsAtOnce := missing || !c.single
+	if dialsAtOnce {
+		c.connecting.Add(1)
+	}
+	go func() {
+		background.GrowStack()
+		var results []rueidis.RedisResult
+		defer func() { call.ended <- outcome{results, recover()} }()
+		if !dialsAtOnce {
+			results = send(call.ctx)
+			if !mayNeedDial(results) {
+				return
+			}
+			c.connecting.Add(1)
+		}
+		defer c.connecting.Add(-1)
+		call.ctx.purpose = openShared
+		results = call.attempt(send)
+		for unconnected(results) && !c.isClosed() { // rueidis has returned the error of another caller's refused dial
+			results = call.attempt(send)
+		}
+	}()
+	return call
+}
+
+// attempt sends commands that no earlier attempt has sent.
+func (call detachedCall) attempt(send sender) []rueidis.RedisResult {
+	call.ctx.sending.Store(false)
+	return send(call.ctx)
+}
+
+// wait returns the n results of the call, or fails them if ctx ends before they arrive. If rueidis has panicked, as it
+// does for a transaction across slots, wait panics with the same value.
+//
+// Once rueidis is sending a write, the caller waits until rueidis returns, as it would with rueidis alone. Otherwise:
+//
+//  1. The connection's queue is full, so the goroutine waits for room. The caller times out, and leaves.
+//  2. Redis answers. The caller's next write finds room first, and succeeds.
+//  3. The earlier write enters the queue, and overwrites the newer value.
+//
+// rueidis returns when ctx ends, unless its queue is full, which a Backlog makes rare.
+func (call detachedCall) wait(ctx context.Context, n int) []rueidis.RedisResult {
+	var o outcome
+	select {
+	case o = <-call.ended:
+	case <-ctx.Done():
+		mustWait := call.ordered && call.ctx.sending.Load()
+		if len(call.ended) == 0 && !mustWait {
+			return FailAll(ctx.Err(), n)
+		}
+		o = <-call.ended
+	}
+	if o.panicked != nil {
+		panic(o.panicked)
+	}
+	if unconnected(o.results) {
+		return FailAll(rueidis.ErrClosing, n)
+	}
+	return o.results
+}
