@@ -19,6 +19,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -148,7 +149,7 @@ func openLikeRueidis(ctx context.Context, options Options) (*Client, error) {
 	until := time.Now().Add(timeout)
 	slowCredentials := watchCredentials(&options.Redis)
 	client, err := openUnlessBusy(ctx, options)
-	if slowCredentials.Load() || errors.Is(err, conn.ErrSlowCredentials) {
+	if slowCredentials.Load() || errors.Is(err, dial.ErrSlowCredentials) {
 		// Allow more time, because rueidis does not count a slow AuthCredentialsFn against its dial timeout.
 		until = until.Add(timeout)
 	}
@@ -219,7 +220,7 @@ func tryPlainStart(option rueidis.ClientOption) error {
 	tracks := !option.DisableCache
 	option.DisableCache, option.OnInvalidations, option.ShuffleInit = true, nil, false
 	option.ReadNodeSelector, option.Standalone = nil, rueidis.StandaloneOption{}
-	plain, err := conn.NewClient(conn.ShareCredentials(conn.Bound(usercode.Redis(option)), conn.Renewal{}))
+	plain, err := conn.NewClient(dial.ShareCredentials(dial.Bound(usercode.Redis(option)), dial.Renewal{}))
 	if err != nil {
 		return err
 	}

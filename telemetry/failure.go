@@ -12,7 +12,7 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.39.0"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 )
 
@@ -69,7 +69,7 @@ func notOfCode(r rune) bool { return (r < 'A' || r > 'Z') && r != '_' }
 // Types such as that of errors.New or errors.Join say nothing about the failure. For those, errorType returns the type
 // of the first wrapped error that has a meaningful one, or else [semconv.ErrorTypeOther].
 func errorType(err error) string {
-	if unsent, ok := secret.AsType[*conn.Error](err); ok {
+	if unsent, ok := secret.AsType[*dial.Error](err); ok {
 		err = unsent.Cause // classify why the dial failed, not the wrapper
 	}
 	if errors.Is(err, context.Canceled) {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
@@ -79,7 +79,7 @@ func (c *dedicatedConn) connect(
 			}
 			c.renewAt = credentials.RefreshAfter
 			c.renew = func() rueidis.AuthCredentials {
-				renewed, _ := redis.AuthCredentialsFn(about) // conn.ShareCredentials logs and retries a failure
+				renewed, _ := redis.AuthCredentialsFn(about) // dial.ShareCredentials logs and retries a failure
 				return renewed
 			}
 			// Hide the expiry from rueidis. It never renews the credentials of a dedicated connection, and treats the
@@ -94,15 +94,15 @@ func (c *dedicatedConn) connect(
 		if !dedicating.Load() {
 			return nil, errNoPipeline
 		}
-		raw, err := conn.Connect(ctx, redis)
-		if errors.Is(err, conn.ErrSlowCredentials) {
+		raw, err := dial.Connect(ctx, redis)
+		if errors.Is(err, dial.ErrSlowCredentials) {
 			c.failure = &LinkError{Address: address, Step: "AuthCredentialsFn", Kind: ErrLinkDown, Cause: err}
 			return nil, err
 		}
 		if err != nil {
 			c.failure = &LinkError{
 				Address: address, Step: "connect", Kind: ErrLinkDown, Cause: causeOf(ctx, err),
-				Advice: conn.Remedy(err),
+				Advice: dial.Remedy(err),
 			}
 			return nil, err
 		}

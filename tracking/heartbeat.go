@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
@@ -145,7 +145,7 @@ func (tc *trackingConn) heartbeatError(ctx context.Context, err error) error {
 		}
 		err = cause
 	}
-	return tc.transient(conn.StepHeartbeat, err, "")
+	return tc.transient(dial.StepHeartbeat, err, "")
 }
 
 // confirm records an answered heartbeat, and advances the watermark to the start of the previous heartbeat. The start

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 )
 
 // CheckPrefixes requires at least one prefix, and rejects a prefix that is empty, repeated, or begins with another. The
@@ -59,7 +59,7 @@ func (t *Tracker) Follow(prefixes []string) error {
 	tc := t.current.Load()
 	t.delivery.Unlock()
 	if tc != nil && !slices.Equal(tc.prefixes, prefixes) {
-		tc.fail(tc.transient(conn.StepPrefixes, errPrefixes, ""))
+		tc.fail(tc.transient(dial.StepPrefixes, errPrefixes, ""))
 	}
 	return nil
 }

@@ -7,12 +7,12 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
 // A renewal replaces the expiring credentials of a live connection by sending AUTH on it. Tracking stays on, so no push
-// is lost, as it could be in a reconnect. conn.ShareCredentials decides when a renewal is due. Only heartbeatLoop calls
+// is lost, as it could be in a reconnect. dial.ShareCredentials decides when a renewal is due. Only heartbeatLoop calls
 // the methods.
 type renewal struct {
 	owner   *trackingConn
@@ -55,7 +55,7 @@ func (tc *trackingConn) authenticate(ctx context.Context, r *renewal, c rueidis.
 		ctx, cancel := tc.withDeadline(ctx)
 		defer cancel()
 		if _, err := tc.conn.do(ctx, "AUTH", cmp.Or(c.Username, "default"), c.Password); reply.IsError(err) {
-			conn.Rejected(tc.conn.socket.RemoteAddr(), err)
+			dial.Rejected(tc.conn.socket.RemoteAddr(), err)
 		} else if err != nil {
 			return tc.heartbeatError(ctx, err)
 		}

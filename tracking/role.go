@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
@@ -101,7 +101,7 @@ func (tc *trackingConn) checkRole(step string, value any) error {
 	if checker, checks := options.Handler.(replicaChecker); checks {
 		info, _ := value.(string)
 		if err := checker.CheckReplica(info); err != nil {
-			return tc.transient(conn.StepDoubt, err, "")
+			return tc.transient(dial.StepDoubt, err, "")
 		}
 	}
 	return nil

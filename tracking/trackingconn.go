@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
@@ -64,7 +64,7 @@ func (tc *trackingConn) goLive() error {
 	//  2. Follow sets new prefixes, finds no live connection, and returns.
 	//  3. This connection becomes live, and writes under the new prefixes cause no push.
 	if !slices.Equal(tc.prefixes, t.prefixes) {
-		return tc.transient(conn.StepPrefixes, errPrefixes, "")
+		return tc.transient(dial.StepPrefixes, errPrefixes, "")
 	}
 	asOf, live := time.Now(), t.options.Handler.Live
 	if t.options.Resumed != nil && tc.resumes() {
@@ -98,7 +98,7 @@ func (tc *trackingConn) fail(err error) {
 	tc.failOnce.Do(func() {
 		t := tc.tracker
 		if _, ok := errors.AsType[*LinkError](err); !ok && !errors.Is(err, ErrClosed) {
-			err = &LinkError{Address: tc.address(), Step: conn.StepConnection, Kind: ErrLinkDown, Cause: err}
+			err = &LinkError{Address: tc.address(), Step: dial.StepConnection, Kind: ErrLinkDown, Cause: err}
 		}
 		tc.err = err
 		close(tc.down)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
@@ -65,7 +65,7 @@ func (t *target) primaries(ctx context.Context, known ...primary) ([]primary, er
 			return primariesOf(topology), nil
 		case err == nil:
 			err = advised{fmt.Errorf("the cluster of %s has no slots: assign them with redis-cli --cluster create", address)}
-		case errors.Is(err, tracking.ErrNoTracking) && failure != nil && failure.Step == conn.StepSlots:
+		case errors.Is(err, tracking.ErrNoTracking) && failure != nil && failure.Step == dial.StepSlots:
 			return []primary{{Node: tracking.Node{Address: address}}}, nil // not a cluster node, or the ACL hides that
 		}
 		failures = append(failures, err)

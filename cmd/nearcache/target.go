@@ -18,7 +18,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -143,10 +143,10 @@ func (t *target) login(ctx context.Context, address string) {
 }
 
 // who identifies the server at the other end of a new connection.
-func (t *target) who(ctx context.Context, option rueidis.ClientOption) (conn.ID, error) {
+func (t *target) who(ctx context.Context, option rueidis.ClientOption) (dial.ID, error) {
 	ctx, cancel := context.WithTimeout(ctx, option.Dialer.Timeout)
 	defer cancel()
-	return conn.Identify(ctx, option)
+	return dial.Identify(ctx, option)
 }
 
 func (f *tlsFiles) load(config *tls.Config) error {
@@ -192,7 +192,7 @@ func (t *target) at(address string) rueidis.ClientOption {
 func (t *target) connect(ctx context.Context, option rueidis.ClientOption) (rueidis.Client, error) {
 	dialed := option
 	option.DialCtxFn = func(_ context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
-		c, err := conn.Connect(ctx, dialed)
+		c, err := dial.Connect(ctx, dialed)
 		if err == nil {
 			context.AfterFunc(ctx, func() { _ = c.Close() })
 		}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -60,7 +60,7 @@ func newBaseTransport(ctx context.Context, options Options) (*baseTransport, err
 	option = usercode.Redis(option)
 	secrets := new(secret.Keeper)
 	secrets.Watch(&option)
-	router, err := newRouter(ctx, conn.ShareCredentials(conn.Bound(option), conn.Renewal{}))
+	router, err := newRouter(ctx, dial.ShareCredentials(dial.Bound(option), dial.Renewal{}))
 	if err != nil {
 		if reply.Is(err, reply.BadCredentials) {
 			err = fmt.Errorf("%w: %w", buserr.ErrRejected, err)

@@ -17,7 +17,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 )
@@ -136,14 +136,14 @@ func (c *subscriberConn) handshake(option rueidis.ClientOption) (err error) {
 	return nil
 }
 
-// renew authenticates again whenever the credentials are due for a refresh. conn.ShareCredentials sets that time, and
+// renew authenticates again whenever the credentials are due for a refresh. dial.ShareCredentials sets that time, and
 // handles failed renewals.
 func (c *subscriberConn) renew(option rueidis.ClientOption, due time.Time) {
 	for !due.IsZero() && background.Pause(c.ctx, time.Until(due)) == nil {
 		user, _ := option.AuthCredentialsFn(rueidis.AuthCredentialsContext{Address: c.socket.RemoteAddr()})
 		if auth := resp.Auth(user.Username, user.Password); auth != nil {
 			if _, err := c.do(c.ctx, auth...); reply.Is(err, reply.BadCredentials) {
-				conn.Rejected(c.socket.RemoteAddr(), err)
+				dial.Rejected(c.socket.RemoteAddr(), err)
 			}
 		}
 		due = user.RefreshAfter

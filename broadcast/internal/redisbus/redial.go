@@ -3,7 +3,7 @@ package redisbus
 import (
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 )
 
 // redialPause is how long heartbeats share a failed dial. Each topic retries its own heartbeats, so the dials to a
@@ -16,11 +16,11 @@ func (s *redisServer) sendPaced(frame Frame, send func() error) error {
 	failedAt := s.dialFailedAt.Load()
 	if frame.Control && failedAt != nil && time.Since(*failedAt) < redialPause {
 		if err := s.DialFailure(); err != nil {
-			return &conn.Error{Cause: err}
+			return &dial.Error{Cause: err}
 		}
 	}
 	err := send()
-	if err != nil && conn.NotSent(err) {
+	if err != nil && dial.NotSent(err) {
 		s.dialFailedAt.Store(new(time.Now()))
 	}
 	return err

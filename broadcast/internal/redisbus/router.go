@@ -17,6 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -104,7 +105,7 @@ func (r *router) discover(ctx context.Context) (err error) {
 		if len(addresses) > 1 || !errors.Is(err, tracking.ErrNoTracking) {
 			return err
 		}
-		r.notCluster = reply.IsRefusal(err) && !errors.Is(err, conn.ErrSlotsHidden)
+		r.notCluster = reply.IsRefusal(err) && !errors.Is(err, dial.ErrSlotsHidden)
 	}
 	r.kind, r.source = topology.Name, nil
 	r.view.Slots = []tracking.SlotRange{{Last: tracking.Slots - 1, Primary: tracking.Node{Address: addresses[0]}}}

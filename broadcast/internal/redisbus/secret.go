@@ -6,7 +6,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 )
 
 // This file keeps passwords out of the output of the Redis transports.
@@ -23,7 +23,7 @@ func (r *baseTransport) Format(f fmt.State, _ rune) {
 // address is accepted, since one valid address suffices for a cluster or for Sentinel.
 func checkNoCredentials(option rueidis.ClientOption) error {
 	for _, address := range option.InitAddress {
-		if err := conn.CheckAddress(address, option); err != nil && strings.ContainsAny(address, "@=") {
+		if err := dial.CheckAddress(address, option); err != nil && strings.ContainsAny(address, "@=") {
 			return fmt.Errorf("broadcast: RedisOptions.Client.InitAddress: %w", err)
 		}
 	}

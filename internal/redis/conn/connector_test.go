@@ -12,6 +12,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/routetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
@@ -26,9 +27,9 @@ func openLazy(t *testing.T, open routetest.DialFunc, change func(*rueidis.Client
 	if change != nil {
 		change(&option)
 	}
-	option = Bound(option)
-	c, err := NewLazy(option, func(ctx context.Context, _ rueidis.ClientOption) (*Conn, error) {
-		dialed, err := ConnectAndIdentify(ctx, &option)
+	option = dial.Bound(option)
+	c, err := NewLazy(option, func(ctx context.Context, _ rueidis.ClientOption) (*dial.Conn, error) {
+		dialed, err := dial.ConnectAndIdentify(ctx, &option)
 		if dialed != nil && err != nil {
 			dialed.Abort()
 		}
@@ -138,7 +139,7 @@ func TestCloseDuringEachPhaseOfADial(t *testing.T) {
 				})
 				client := open(routetest.SlowDial(route, time.Second, new(atomic.Int32)))
 				time.AfterFunc(after, client.Close)
-				if err := routetest.Within(t, after+time.Millisecond, func(ctx context.Context) error { return call(ctx, client) }); !errors.Is(err, rueidis.ErrClosing) && !errors.Is(err, ErrAborted) {
+				if err := routetest.Within(t, after+time.Millisecond, func(ctx context.Context) error { return call(ctx, client) }); !errors.Is(err, rueidis.ErrClosing) && !errors.Is(err, dial.ErrAborted) {
 					t.Error(err)
 				}
 				time.Sleep(5 * time.Second)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 )
 
 const (
@@ -41,7 +42,7 @@ func (f *dialFailure) record(err error, refused bool) {
 		return
 	}
 	f.backoff.Min, f.backoff.Max = minDialBackoff, maxDialBackoff
-	if IsRefusal(err) {
+	if dial.IsRefusal(err) {
 		f.backoff.Max = maxRefusedBackoff
 	}
 	f.retryAt = time.Now().Add(background.Jitter(f.backoff.Next()))
@@ -108,7 +109,7 @@ func (p *Pinned) FailingSince() time.Time {
 // new ones work.
 func (p *Pinned) Check(ctx context.Context) error {
 	before := p.DialFailure()
-	if IsRefusal(before) {
+	if dial.IsRefusal(before) {
 		c, err := p.dial(ctx, p.current.Load())
 		if c != nil {
 			_ = c.Close()

@@ -1,6 +1,10 @@
 package conn
 
-import "errors"
+import (
+	"errors"
+
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
+)
 
 var (
 	// ErrWrongServer means that the address leads to another server than the tracking connection's.
@@ -18,5 +22,5 @@ var (
 // Misdirected reports whether a command was not sent because the address leads to a replica or to another server than
 // the tracking connection's. That is usual during a failover, so a retry may succeed.
 func Misdirected(err error) bool {
-	return NotSent(err) && (errors.Is(err, ErrWrongServer) || errors.Is(err, ErrNotPrimary))
+	return dial.NotSent(err) && (errors.Is(err, ErrWrongServer) || errors.Is(err, ErrNotPrimary))
 }

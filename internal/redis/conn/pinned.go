@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 )
 
 // Options configure a Pinned. Redis and Timeout are required.
@@ -58,7 +60,7 @@ type Pinned struct {
 	identified atomic.Bool // a connection has reported the version, which says whether ROLE is safe
 
 	mu           sync.Mutex
-	dialed       ID          // the server that the tracking connection reached last
+	dialed       dial.ID     // the server that the tracking connection reached last
 	live         atomic.Bool // the tracking connection is live; set under mu
 	failure      dialFailure
 	ignoreRunIDs bool        // a proxy invents run IDs: see disableRunIDs
@@ -67,7 +69,7 @@ type Pinned struct {
 
 // New returns a Pinned without connecting. An error means that Options.Redis is invalid.
 func New(options Options) (*Pinned, error) {
-	options.Redis = ShareCredentials(options.Redis, Renewal{})
+	options.Redis = dial.ShareCredentials(options.Redis, dial.Renewal{})
 	options.Redis.ForceSingleClient = true
 	options.Redis.Dialer.Timeout = cmp.Or(options.Redis.Dialer.Timeout, rueidis.DefaultDialTimeout)
 	if options.Doubt == nil {
@@ -76,7 +78,7 @@ func New(options Options) (*Pinned, error) {
 	p := &Pinned{options: options}
 	p.client = Client{pinned: p, retryTimeout: options.Timeout}
 	p.failFast = Client{pinned: p, retryTimeout: min(options.Timeout, failFastTimeout)}
-	first, err := p.newConnSet(ID{})
+	first, err := p.newConnSet(dial.ID{})
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +127,7 @@ func (p *Pinned) RunID() string {
 
 // moveOn switches to new connections once the pinned server is known not to be the primary. Unlike rotate alone, it
 // also ends the running calls and the subscriptions, after Options.Timeout. The caller holds mu.
-func (p *Pinned) moveOn(server ID) {
+func (p *Pinned) moveOn(server dial.ID) {
 	if !p.closed.Load() && p.hasAddress() {
 		p.rotate(server, p.endTerm())
 	}
@@ -133,7 +135,7 @@ func (p *Pinned) moveOn(server ID) {
 
 // rotate sends new commands to a new connSet, which is pinned to server or, for the zero ID, to the first primary that
 // it reaches. Running calls on the old connSet may go on until t ends. The caller holds mu.
-func (p *Pinned) rotate(server ID, t *term) {
+func (p *Pinned) rotate(server dial.ID, t *term) {
 	before := p.current.Load()
 	unchanged := before.fresh && server == before.server
 	if p.closed.Load() || unchanged {
@@ -173,7 +175,7 @@ func (p *Pinned) onReadOnly(conns *connSet, refusal error) {
 	demoted := p.current.Load() == conns && !p.options.Replica
 	live := p.live.Load()
 	if demoted {
-		p.moveOn(ID{})
+		p.moveOn(dial.ID{})
 	}
 	p.mu.Unlock()
 	if demoted && live {

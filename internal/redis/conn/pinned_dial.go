@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 )
 
 const (
@@ -27,14 +29,14 @@ func (p *Pinned) Dial(ctx context.Context) (net.Conn, error) {
 
 // dial opens a connection to the server of a connSet. If the address leads to another server, dial closes that
 // connection and tries again, up to maxDials times.
-func (p *Pinned) dial(caller context.Context, conns *connSet) (*Conn, error) {
-	ctx, cancel := WithTimeout(caller, p.options.Redis.Dialer.Timeout)
+func (p *Pinned) dial(caller context.Context, conns *connSet) (*dial.Conn, error) {
+	ctx, cancel := dial.WithTimeout(caller, p.options.Redis.Dialer.Timeout)
 	defer cancel()
 	if p.closed.Load() {
 		return nil, rueidis.ErrClosing
 	}
 	if err := p.backoffError(); err != nil {
-		return nil, &Error{Cause: err}
+		return nil, &dial.Error{Cause: err}
 	}
 	rejected := make(map[string]int) // the number of rejected connections, by run ID
 	for dials := 1; ; dials++ {
@@ -42,9 +44,9 @@ func (p *Pinned) dial(caller context.Context, conns *connSet) (*Conn, error) {
 		if err != nil {
 			concernsServer := caller.Err() == nil && !conns.isRetired.Load()
 			if concernsServer {
-				p.recordFailure(fmt.Errorf("connect to %s: %w", p.address(), err), IsRefusal(err))
+				p.recordFailure(fmt.Errorf("connect to %s: %w", p.address(), err), dial.IsRefusal(err))
 			}
-			return nil, &Error{Cause: err}
+			return nil, &dial.Error{Cause: err}
 		}
 		refusal := p.admit(c, conns)
 		if refusal == nil {
@@ -64,17 +66,17 @@ func (p *Pinned) dial(caller context.Context, conns *connSet) (*Conn, error) {
 			}
 		}
 		p.onWrongServer(c.Server, conns, refusal)
-		return nil, &Error{Cause: refusal}
+		return nil, &dial.Error{Cause: refusal}
 	}
 }
 
 // dialAndVerify opens one connection, identifies its server, and applies Options.Verify.
-func (p *Pinned) dialAndVerify(ctx context.Context) (*Conn, error) {
-	c, err := ConnectAndIdentify(ctx, &p.options.Redis)
+func (p *Pinned) dialAndVerify(ctx context.Context) (*dial.Conn, error) {
+	c, err := dial.ConnectAndIdentify(ctx, &p.options.Redis)
 	if c == nil {
 		return nil, err
 	}
-	unknownServer := !p.live.Load() && !c.Server.Same(ID{Run: p.RunID()})
+	unknownServer := !p.live.Load() && !c.Server.Same(dial.ID{Run: p.RunID()})
 	if err == nil && unknownServer && p.options.Verify != nil {
 		err = p.options.Verify(ctx)
 	}
@@ -101,7 +103,7 @@ func (p *Pinned) disableRunIDs(conns *connSet) bool {
 }
 
 // admit accepts a connection for a connSet, or returns why the connection is rejected.
-func (p *Pinned) admit(c *Conn, conns *connSet) error {
+func (p *Pinned) admit(c *dial.Conn, conns *connSet) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ignoreRunIDs {
@@ -113,7 +115,7 @@ func (p *Pinned) admit(c *Conn, conns *connSet) error {
 	case c.Server.Replica && !p.options.Replica:
 		return fmt.Errorf("%s: %w", p.address(), ErrNotPrimary)
 	case conns.server.Run != "" && !conns.server.Same(c.Server):
-		tracked := ID{Run: conns.server.Run, Replica: p.options.Replica}
+		tracked := dial.ID{Run: conns.server.Run, Replica: p.options.Replica}
 		return fmt.Errorf("%s: %w: it is the %v, but the tracking connection leads to the %v",
 			p.address(), ErrWrongServer, c.Server, tracked)
 	case !p.live.Load() && conns.server.Run == "":
@@ -127,7 +129,7 @@ func (p *Pinned) admit(c *Conn, conns *connSet) error {
 }
 
 // onWrongServer handles an address that has repeatedly led to a server other than the connSet's.
-func (p *Pinned) onWrongServer(server ID, conns *connSet, refusal error) {
+func (p *Pinned) onWrongServer(server dial.ID, conns *connSet, refusal error) {
 	p.mu.Lock()
 	if conns.isRetired.Load() {
 		p.mu.Unlock()
@@ -137,7 +139,7 @@ func (p *Pinned) onWrongServer(server ID, conns *connSet, refusal error) {
 	demoted := server.Replica && server.Same(conns.server)
 	switch {
 	case demoted:
-		p.moveOn(ID{})
+		p.moveOn(dial.ID{})
 	case !server.Replica && !live: // without a tracking connection to stay with, follow the new primary
 		p.moveOn(server)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/routetest"
 )
@@ -31,7 +32,7 @@ func forBothConnections(t *testing.T, body func(*testing.T, *memory.Route, route
 func dialingWith(t *testing.T, open routetest.DialFunc) *Pinned {
 	return newGuard(t, "memory", func(o *Options) {
 		o.Redis.DialCtxFn = open
-		o.Redis = Bound(o.Redis)
+		o.Redis = dial.Bound(o.Redis)
 	})
 }
 
@@ -39,7 +40,7 @@ func TestHangingDialIsADialFailure(t *testing.T) {
 	forBothConnections(t, func(t *testing.T, route *memory.Route, call routetest.Call) {
 		p := dialingWith(t, routetest.SlowDial(route, 30*time.Second, new(atomic.Int32)))
 		err := call(t.Context(), p.Client())
-		if !NotSent(err) || !strings.Contains(err.Error(), "Dialer.Timeout") || p.DialFailure() == nil {
+		if !dial.NotSent(err) || !strings.Contains(err.Error(), "Dialer.Timeout") || p.DialFailure() == nil {
 			t.Errorf("the call returned %v, and the dial failure is %v", err, p.DialFailure())
 		}
 	})
@@ -48,7 +49,7 @@ func TestHangingDialIsADialFailure(t *testing.T) {
 func TestPanicInADialFailsTheCall(t *testing.T) {
 	forBothConnections(t, func(t *testing.T, _ *memory.Route, call routetest.Call) {
 		p := dialingWith(t, func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) { panic("no certificate") })
-		if err := call(t.Context(), p.Client()); !NotSent(err) || !strings.Contains(err.Error(), "no certificate") {
+		if err := call(t.Context(), p.Client()); !dial.NotSent(err) || !strings.Contains(err.Error(), "no certificate") {
 			t.Error(err)
 		}
 	})
@@ -58,7 +59,7 @@ func TestPanicInADialFailsTheCall(t *testing.T) {
 func TestAHurriedCallerMakesNoTrouble(t *testing.T) {
 	routetest.Virtual(t, func(t *testing.T, route *memory.Route) {
 		g := newGuard(t, "memory", func(o *Options) { o.Redis.DialCtxFn = routetest.SlowDial(route, time.Second, new(atomic.Int32)) })
-		if err := routetest.Within(t, 10*time.Millisecond, func(ctx context.Context) error { return routetest.GetExclusive(ctx, g.Client()) }); !errors.Is(err, context.DeadlineExceeded) || !NotSent(err) {
+		if err := routetest.Within(t, 10*time.Millisecond, func(ctx context.Context) error { return routetest.GetExclusive(ctx, g.Client()) }); !errors.Is(err, context.DeadlineExceeded) || !dial.NotSent(err) {
 			t.Errorf("%v, want that there was no time", err)
 		}
 		if trouble := g.DialFailure(); trouble != nil {
@@ -81,7 +82,7 @@ func (r withoutContexts) DoMulti(_ context.Context, commands ...rueidis.Complete
 func TestCommandsStayPinnedIfRueidisDropsTheContext(t *testing.T) {
 	forBothConnections(t, func(t *testing.T, route *memory.Route, call routetest.Call) {
 		right, wrong := dialingWith(t, route.Option().DialCtxFn), dialingWith(t, route.Option().DialCtxFn)
-		wrong.onTrackingDial(&Conn{Server: ID{Run: "another server"}}, nil)
+		wrong.onTrackingDial(&dial.Conn{Server: dial.ID{Run: "another server"}}, nil)
 		for p, want := range map[*Pinned]error{right: nil, wrong: ErrWrongServer} {
 			p.Live()
 			c := p.redis().(*Connector)

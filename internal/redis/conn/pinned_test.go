@@ -17,6 +17,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
@@ -268,14 +269,14 @@ func TestANameThatLeadsToNoPrimary(t *testing.T) {
 	replica := redistest.StartReplica(t, primary, redistest.Config{})
 	name := redistest.StartName(t, replica)
 	g := newGuard(t, name.Addr(), func(o *Options) { o.Timeout = 100 * time.Millisecond })
-	if err := set(t.Context(), g.Client(), "k"); !errors.Is(err, ErrNotPrimary) || !NotSent(err) {
+	if err := set(t.Context(), g.Client(), "k"); !errors.Is(err, ErrNotPrimary) || !dial.NotSent(err) {
 		t.Errorf("a replica only: %v", err)
 	}
 	if err := g.DialFailure(); !errors.Is(err, ErrNotPrimary) {
 		t.Errorf("trouble: %v", err)
 	}
 	name.Lead()
-	if err := set(t.Context(), g.Client(), "k"); err == nil || !NotSent(err) {
+	if err := set(t.Context(), g.Client(), "k"); err == nil || !dial.NotSent(err) {
 		t.Errorf("nobody: %v", err)
 	}
 	name.Lead(primary)

@@ -1,19 +1,23 @@
 package conn
 
-import "github.com/redis/rueidis"
+import (
+	"github.com/redis/rueidis"
+
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
+)
 
 // TrackingOption returns the rueidis option for dialing the tracking connection. Each such dial tells the Pinned which
 // server it has reached, so that Live can move the data connections there.
 func (p *Pinned) TrackingOption() rueidis.ClientOption {
-	return Identifying(p.options.Redis, p.onTrackingDial)
+	return dial.Identifying(p.options.Redis, p.onTrackingDial)
 }
 
 // onTrackingDial records which server a new tracking connection has reached. c is nil if no server has answered.
-func (p *Pinned) onTrackingDial(c *Conn, err error) {
+func (p *Pinned) onTrackingDial(c *dial.Conn, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err != nil {
-		p.dialed = ID{}
+		p.dialed = dial.ID{}
 		return
 	}
 	if p.ignoreRunIDs {
@@ -23,7 +27,7 @@ func (p *Pinned) onTrackingDial(c *Conn, err error) {
 	p.avoidUnsafeRole(c.Server)
 	demoted := p.dialed.Same(p.current.Load().server) && p.dialed.Replica && !p.options.Replica
 	if demoted { // after any other change, Live moves the connections
-		p.moveOn(ID{})
+		p.moveOn(dial.ID{})
 	}
 }
 
@@ -40,7 +44,7 @@ func (p *Pinned) Live() {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	server := ID{Run: p.dialed.Run}
+	server := dial.ID{Run: p.dialed.Run}
 	p.live.Store(true)
 	p.failure.endBackoff()
 	switch current := p.current.Load(); {
@@ -63,7 +67,7 @@ func (p *Pinned) Lost(demoted bool) {
 	defer p.mu.Unlock()
 	p.live.Store(false)
 	if demoted {
-		p.moveOn(ID{})
+		p.moveOn(dial.ID{})
 	}
 }
 

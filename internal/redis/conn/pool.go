@@ -11,6 +11,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 )
 
 const (
@@ -89,7 +90,7 @@ func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis
 	if c.single && ctx.Value(LimitedKey{}) != nil {
 		if !p.acquireSlot(ctx, len(commands)) {
 			if err := ctx.Err(); err != nil {
-				return FailAll(&Error{Cause: err}, len(commands))
+				return FailAll(&dial.Error{Cause: err}, len(commands))
 			}
 			return c.DoMulti(ctx, p.forSharing(commands)...)
 		}
@@ -165,7 +166,7 @@ func (p *pool) await(ctx context.Context) error {
 	if i := slices.Index(p.waiting, turn); i >= 0 {
 		p.waiting = slices.Delete(p.waiting, i, i+1)
 	}
-	return &Error{Cause: ctx.Err()}
+	return &dial.Error{Cause: ctx.Err()}
 }
 
 // dial puts a connection into rueidis's pool, and wakes the caller that has waited longest.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
@@ -35,7 +36,7 @@ func (c *Client) needsRoleCheck(ctx context.Context, conns *connSet, commands []
 // AvoidsRole reports whether a server at this address has refused ROLE, or may drop other replies because of it.
 func (p *Pinned) AvoidsRole() bool { return p.avoidsRole.Load() }
 
-func (p *Pinned) avoidUnsafeRole(server ID) {
+func (p *Pinned) avoidUnsafeRole(server dial.ID) {
 	if server.RoleUnsafe {
 		p.avoidsRole.Store(true)
 	}
@@ -65,7 +66,7 @@ func (p *Pinned) sendWithRoleCheck(
 	}
 	if roleIn(replies[0]).NotPrimary() { // a server that reports no role counts as a primary
 		p.onReadOnly(conns, ErrNotPrimary)
-		return FailAll(&Error{Cause: ErrNotPrimary}, len(commands))
+		return FailAll(&dial.Error{Cause: ErrNotPrimary}, len(commands))
 	}
 	return replies[1:]
 }

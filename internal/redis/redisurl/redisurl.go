@@ -15,7 +15,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
@@ -40,7 +40,7 @@ func Parse(text string) (none rueidis.ClientOption, err error) {
 		return none, fmt.Errorf("%s: write %s", fault, cmp.Or(urlExamples[fault], "redis://HOST:PORT/0"))
 	}
 	for _, address := range option.InitAddress {
-		if err := conn.CheckAddress(address, option); err != nil {
+		if err := dial.CheckAddress(address, option); err != nil {
 			return none, err
 		}
 	}
@@ -66,7 +66,7 @@ func Parse(text string) (none rueidis.ClientOption, err error) {
 	option.Username = cmp.Or(option.Username, query.Get("username"))
 	option.Password = cmp.Or(option.Password, query.Get("password"))
 	if option.TLSConfig != nil {
-		conn.AcceptOwnNames(option.TLSConfig)
+		dial.AcceptOwnNames(option.TLSConfig)
 	}
 	if option.Sentinel.MasterSet != "" {
 		option.Sentinel.TLSConfig, option.Sentinel.Dialer = option.TLSConfig, option.Dialer

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -107,12 +107,12 @@ func (m *modeState) disconnected(why error, freeze bool) (protected bool) {
 	if epoch := m.shard.Epoch(); epoch != 0 {
 		m.lostEpoch.Store(epoch)
 	}
-	m.distrusted = step != conn.StepConnection && step != conn.StepHeartbeat
+	m.distrusted = step != dial.StepConnection && step != dial.StepHeartbeat
 	m.changed.Give()
 	switch {
 	case m.degraded():
 		return false
-	case step == conn.StepDoubt: // a push was missed, so the entries may be stale by any amount
+	case step == dial.StepDoubt: // a push was missed, so the entries may be stale by any amount
 		m.shard.Doubt()
 	case freeze:
 		m.shard.Freeze()

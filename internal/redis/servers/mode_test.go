@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -23,7 +23,7 @@ func newModeState(t *testing.T) *modeState {
 }
 
 func TestOnlyATrustedConnectionResumes(t *testing.T) {
-	for step, want := range map[string]bool{conn.StepConnection: true, conn.StepHeartbeat: true, conn.StepDoubt: false, conn.StepPrefixes: false} {
+	for step, want := range map[string]bool{dial.StepConnection: true, dial.StepHeartbeat: true, dial.StepDoubt: false, dial.StepPrefixes: false} {
 		m := newModeState(t)
 		if m.disconnected(&tracking.LinkError{Step: step, Kind: tracking.ErrLinkDown}, false); m.shard.Live() {
 			t.Errorf("%s: the shard is live without a connection", step)

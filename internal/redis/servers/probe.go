@@ -14,7 +14,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 	"github.com/go-nearcache/nearcache/internal/redis/probe"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
@@ -140,7 +140,7 @@ func (t *Tracking) answersReads(ctx context.Context) bool {
 	if t.fenceSource(ctx) != nil {
 		return false
 	}
-	_, err := conn.Identify(ctx, t.pool.serverOption(t.server.Node.Address))
+	_, err := dial.Identify(ctx, t.pool.serverOption(t.server.Node.Address))
 	return err == nil
 }
 

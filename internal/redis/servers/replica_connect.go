@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -26,7 +27,7 @@ func (r *replicaState) connect(ctx context.Context) (err error) {
 		options.Redis, options.Position = r.pinned.TrackingOption(), r.onPosition
 	}
 	if primary.MayFollowReplica() {
-		options.Redis = conn.ReportRunID(options.Redis, r.clock.Reset)
+		options.Redis = dial.ReportRunID(options.Redis, r.clock.Reset)
 	}
 	r.tracker, err = tracking.Open(ctx, options)
 	if err != nil {

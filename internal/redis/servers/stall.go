@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/startup"
 )
 
@@ -24,7 +24,7 @@ func (c *Config) outlastStall(ctx context.Context, step func() error) error {
 	}
 	until := time.Now().Add(timeout)
 	err := step()
-	stalled := timedOut(err) || failedStep(err) == conn.StepHeartbeat
+	stalled := timedOut(err) || failedStep(err) == dial.StepHeartbeat
 	if !stalled {
 		return err
 	}

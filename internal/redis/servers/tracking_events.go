@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/internal/starvation"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -112,7 +113,7 @@ func (t *Tracking) Lost(err error) {
 // disconnected stops L1 from serving and caching the server's keys, after the source of invalidations was lost.
 func (t *Tracking) disconnected(err error) {
 	s, closed := t.server, t.pool.IsClosed()
-	if failedStep(err) != conn.StepPrefixes {
+	if failedStep(err) != dial.StepPrefixes {
 		t.switchUntil.Store(0)
 	}
 	protected := s.mode.disconnected(err, s.pool.Freeze && !closed)

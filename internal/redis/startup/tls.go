@@ -12,7 +12,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -100,11 +100,11 @@ func speaksTLS(ctx context.Context, server rueidis.ClientOption) bool {
 			return nil
 		},
 	}
-	_, _ = conn.Identify(ctx, conn.Bound(server))
+	_, _ = dial.Identify(ctx, dial.Bound(server))
 	return presented.Load() && ctx.Err() == nil
 }
 
 func speaksPlaintext(ctx context.Context, server rueidis.ClientOption) bool {
-	_, err := conn.Identify(ctx, conn.Bound(server))
+	_, err := dial.Identify(ctx, dial.Bound(server))
 	return err == nil || reply.Classify(err) != reply.None
 }

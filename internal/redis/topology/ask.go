@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
@@ -36,21 +37,21 @@ func (o Options) askTopology(ctx context.Context, address string) (view tracking
 	}
 	client, disconnect, err := connect(ctx, option)
 	if err != nil {
-		return fail("connect", tracking.ErrLinkDown, err, conn.Remedy(err))
+		return fail("connect", tracking.ErrLinkDown, err, dial.Remedy(err))
 	}
 	defer disconnect()
 	answer, err := listSlots(ctx, client, option.TLSConfig != nil)
 	switch {
 	case reply.IsDenied(err):
-		return fail(conn.StepSlots, tracking.ErrNoTracking, err, "grant the user +cluster|slots")
+		return fail(dial.StepSlots, tracking.ErrNoTracking, err, "grant the user +cluster|slots")
 	case reply.IsRefusal(err):
-		return fail(conn.StepSlots, tracking.ErrNoTracking, err, "connect to a node of a cluster")
+		return fail(dial.StepSlots, tracking.ErrNoTracking, err, "connect to a node of a cluster")
 	case err != nil:
-		return fail(conn.StepSlots, tracking.ErrLinkDown, err, "")
+		return fail(dial.StepSlots, tracking.ErrLinkDown, err, "")
 	}
 	ranges, err := resp.ParseSlots(answer, address)
 	if err != nil {
-		return fail(conn.StepSlots, tracking.ErrNoTracking, err, "connect to a node of the cluster itself")
+		return fail(dial.StepSlots, tracking.ErrNoTracking, err, "connect to a node of the cluster itself")
 	}
 	node := func(n resp.Node) tracking.Node { return tracking.Node(n) }
 	for _, r := range ranges {
@@ -67,7 +68,7 @@ func connect(ctx context.Context, option rueidis.ClientOption) (_ rueidis.Client
 	option.SelectDB, option.ClientSetInfo, option.RingScaleEachConn = 0, rueidis.DisableClientSetInfo, 3
 	option.DialFn = nil
 	option.DialCtxFn = func(_ context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
-		raw, err := dial(ctx, base, address, dialer, secure)
+		raw, err := dialFor(ctx, base, address, dialer, secure)
 		if err == nil {
 			context.AfterFunc(ctx, func() { _ = raw.Close() })
 		}
@@ -93,7 +94,7 @@ func listSlots(ctx context.Context, redis rueidis.Client, secure bool) (any, err
 		if answer, err = redis.Do(ctx, redis.B().ClusterShards().Build()).ToAny(); err == nil {
 			return shardsAsSlots(answer, secure), nil
 		}
-		refusal = fmt.Errorf("%.0w%w", conn.ErrSlotsHidden, refusal)
+		refusal = fmt.Errorf("%.0w%w", dial.ErrSlotsHidden, refusal)
 	}
 	if err != nil && !reply.IsRefusal(err) {
 		return nil, err // the server may still be a cluster node

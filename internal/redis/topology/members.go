@@ -11,6 +11,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -49,7 +50,7 @@ func CheckMember(ctx context.Context, options Options, address string, known []t
 	switch {
 	case err == nil && sameCluster(view, known), errors.Is(err, tracking.ErrCredentials):
 		return nil
-	case err == nil, failure != nil && failure.Step == conn.StepSlots && reply.IsRefusal(err):
+	case err == nil, failure != nil && failure.Step == dial.StepSlots && reply.IsRefusal(err):
 		return errStranger(address)
 	}
 	return err
@@ -68,22 +69,22 @@ func CheckingDials(option rueidis.ClientOption, check func(ctx context.Context, 
 			host, _ = cutPort(first)
 			address = net.JoinHostPort(host, port)
 		}
-		raw, err := dial(ctx, base, address, dialer, secure)
+		raw, err := dialFor(ctx, base, address, dialer, secure)
 		if err != nil {
 			return nil, err
 		}
 		// Check after the dial. Otherwise another server could take the address between the check and the dial.
 		if err := check(ctx, address); err != nil {
 			_ = raw.Close()
-			return nil, &conn.Error{Cause: err}
+			return nil, &dial.Error{Cause: err}
 		}
 		return raw, nil
 	}
 	return option
 }
 
-// dial makes the connection that rueidis has asked a DialCtxFn for.
-func dial(ctx context.Context, option rueidis.ClientOption, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
+// dialFor makes the connection that rueidis has asked a DialCtxFn for.
+func dialFor(ctx context.Context, option rueidis.ClientOption, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
 	option.InitAddress, option.Dialer, option.TLSConfig = []string{address}, *dialer, secure
-	return conn.Connect(ctx, option)
+	return dial.Connect(ctx, option)
 }

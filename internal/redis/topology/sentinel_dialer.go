@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 )
 
 // A sentinelDialer keeps rueidis's Sentinel client from reaching any primary but the current one. That client finds the
@@ -67,17 +68,17 @@ func (s *sentinelDialer) wrap(option rueidis.ClientOption) rueidis.ClientOption 
 	option.DialFn, option.Sentinel.TLSConfig = nil, toSentinel
 	option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
 		if secure != nil && secure.ServerName == toSentinel.ServerName {
-			return dial(ctx, base, address, dialer, base.Sentinel.TLSConfig)
+			return dialFor(ctx, base, address, dialer, base.Sentinel.TLSConfig)
 		}
 		s.mu.Lock()
 		primary, known := s.primary, address == s.primary || s.former[address]
 		s.mu.Unlock()
 		if !known {
 			s.doubt()
-			return nil, &conn.Error{Cause: conn.ErrWrongServer}
+			return nil, &dial.Error{Cause: conn.ErrWrongServer}
 		}
 		address = primary
-		raw, err := dial(ctx, base, address, dialer, secure)
+		raw, err := dialFor(ctx, base, address, dialer, secure)
 		if err != nil {
 			return nil, err
 		}
@@ -88,7 +89,7 @@ func (s *sentinelDialer) wrap(option rueidis.ClientOption) rueidis.ClientOption 
 		defer s.mu.Unlock()
 		if s.former[address] {
 			_ = raw.Close()
-			return nil, &conn.Error{Cause: conn.ErrWrongServer}
+			return nil, &dial.Error{Cause: conn.ErrWrongServer}
 		}
 		c := &sentinelConn{raw, address, s}
 		lists.Put(&s.open, c, true)

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -41,7 +41,7 @@ func TestCertificatesOfDiscoveredServers(t *testing.T) {
 			c.change(&options)
 		}
 		for range 2 { // the second dial starts with the name that the certificate had
-			_, err := conn.Identify(Bounded(t), options.Redis)
+			_, err := dial.Identify(Bounded(t), options.Redis)
 			if _, rejected := errors.AsType[*tls.CertificateVerificationError](err); c.accepted && err != nil || !c.accepted && !rejected {
 				t.Errorf("%s: %v", name, err)
 			}

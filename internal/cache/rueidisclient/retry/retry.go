@@ -16,6 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
@@ -278,12 +279,12 @@ func (p Policy) withRueidisError(result rueidis.RedisResult) rueidis.RedisResult
 		return result
 	}
 	switch secret.Unredacted(err).(type) { //nolint:errorlint // an error that wraps one of these says more
-	case *conn.Error, *rueidis.RedisError:
+	case *dial.Error, *rueidis.RedisError:
 		if text, ok := reply.Text(err); ok && rueidismsg.Check() == nil {
 			return rueidis.NewErrorResult(rueidismsg.Error(p.Pool.Secrets.Hide(text)))
 		}
 	}
-	if unsent, ok := err.(*conn.Error); ok { //nolint:errorlint // as above
+	if unsent, ok := err.(*dial.Error); ok { //nolint:errorlint // as above
 		err = unsent.Cause
 		result = rueidis.NewErrorResult(err)
 	}

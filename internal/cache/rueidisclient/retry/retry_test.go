@@ -12,7 +12,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
 	"github.com/go-nearcache/nearcache/internal/redis/secret"
@@ -57,7 +57,7 @@ func resultOfText(text string) rueidis.RedisResult {
 	case "unowned":
 		return rueidis.NewErrorResult(rueidis.ErrNoSlot)
 	case "full":
-		return rueidis.NewErrorResult(&conn.Error{Cause: reply.HandshakeError("max number of clients reached")})
+		return rueidis.NewErrorResult(&dial.Error{Cause: reply.HandshakeError("max number of clients reached")})
 	}
 	return rueidis.NewResult(rueidis.RedisMessage(*rueidismsg.Error(text)), nil)
 }
@@ -135,7 +135,7 @@ func TestARedactedReplyIsARedisError(t *testing.T) {
 	secrets.Add("sesame")
 	for _, err := range []error{
 		secrets.Redact(rueidismsg.Error("NOPERM sesame")),
-		&conn.Error{Cause: reply.HandshakeError("NOPERM sesame")},
+		&dial.Error{Cause: reply.HandshakeError("NOPERM sesame")},
 	} {
 		if got, ok := rueidis.IsRedisErr(p.withRueidisError(rueidis.NewErrorResult(err)).Error()); !ok || got.Error() != "NOPERM ***" {
 			t.Errorf("%T becomes %v", err, got)

@@ -1,4 +1,4 @@
-package conn
+package dial_test
 
 import (
 	"bytes"
@@ -13,6 +13,8 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/routetest"
@@ -51,7 +53,7 @@ func (s *tokenService) serve(option rueidis.ClientOption) rueidis.ClientOption {
 		return (*s.answer.Load())()
 	}
 	option.ForceSingleClient, option.PipelineMultiplex, option.DisableRetry, option.DisableCache = true, -1, true, true
-	return ShareCredentials(option, Renewal{Logger: slog.New(slog.NewTextHandler(s, nil))})
+	return dial.ShareCredentials(option, dial.Renewal{Logger: slog.New(slog.NewTextHandler(s, nil))})
 }
 
 func token(user, password string, life time.Duration) answer {
@@ -62,7 +64,7 @@ func token(user, password string, life time.Duration) answer {
 
 func newClient(t *testing.T, option rueidis.ClientOption) rueidis.Client {
 	t.Helper()
-	client, err := NewClient(option)
+	client, err := conn.NewClient(option)
 	testutil.Check(t, err)
 	t.Cleanup(client.Close)
 	return client
@@ -85,7 +87,7 @@ func TestClientsShareCredentialsAndOneRenewal(t *testing.T) {
 		var tokens tokenService
 		tokens.say(token("", "first", time.Minute))
 		option, renewed := tokens.serve(route.Option()), countAuth(route, "second")
-		pinned, err := New(Options{Redis: option, Timeout: testutil.Patience})
+		pinned, err := conn.New(conn.Options{Redis: option, Timeout: testutil.Patience})
 		testutil.Check(t, err)
 		t.Cleanup(pinned.Close)
 		routetest.Burst(t.Context(), t, pinned.Client(), 3)
@@ -110,7 +112,7 @@ func TestFailedRenewalKeepsConnections(t *testing.T) {
 		"panic": {func() (rueidis.AuthCredentials, error) { panic("no vault") }, "no vault"},
 		"hang": {func() (rueidis.AuthCredentials, error) {
 			time.Sleep(50 * time.Second)
-			return rueidis.AuthCredentials{}, ErrSlowCredentials
+			return rueidis.AuthCredentials{}, dial.ErrSlowCredentials
 		}, "Dialer.Timeout"},
 		"RefreshAfter in the past": {token("", "first", -time.Hour), ""},
 	} {
@@ -164,7 +166,7 @@ func TestEachDialAsksWithoutRefreshAfter(t *testing.T) {
 		if err := routetest.Within(t, 300*time.Millisecond, read); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("an impatient caller got %v", err)
 		}
-		if err := routetest.Within(t, 6*time.Second, read); !errors.Is(err, ErrSlowCredentials) {
+		if err := routetest.Within(t, 6*time.Second, read); !errors.Is(err, dial.ErrSlowCredentials) {
 			t.Errorf("a patient caller got %v", err)
 		}
 	})
@@ -178,7 +180,7 @@ func TestRejectedCredentialsAreNotShared(t *testing.T) {
 	old := newClient(t, option)
 	s.Do(t, "ACL", "SETUSER", "u", "resetpass", ">second")
 	tokens.say(token("u", "second", time.Hour))
-	if _, err := NewClient(option); err == nil || !strings.Contains(err.Error(), "WRONGPASS") {
+	if _, err := conn.NewClient(option); err == nil || !strings.Contains(err.Error(), "WRONGPASS") {
 		t.Fatalf("with the revoked token: %v", err)
 	}
 	newClient(t, option)

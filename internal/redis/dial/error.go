@@ -1,4 +1,4 @@
-package conn
+package dial
 
 import "github.com/go-nearcache/nearcache/internal/redis/secret"
 

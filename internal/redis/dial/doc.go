@@ -1,0 +1,2 @@
+// Package dial opens one connection to Redis.
+package dial
