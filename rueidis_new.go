@@ -18,7 +18,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/extension"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -220,7 +220,7 @@ func tryPlainStart(option rueidis.ClientOption) error {
 	tracks := !option.DisableCache
 	option.DisableCache, option.OnInvalidations, option.ShuffleInit = true, nil, false
 	option.ReadNodeSelector, option.Standalone = nil, rueidis.StandaloneOption{}
-	plain, err := conn.NewClient(dial.ShareCredentials(dial.Bound(usercode.Redis(option)), dial.Renewal{}))
+	plain, err := connector.NewClient(dial.ShareCredentials(dial.Bound(usercode.Redis(option)), dial.Renewal{}))
 	if err != nil {
 		return err
 	}

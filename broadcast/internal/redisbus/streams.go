@@ -15,7 +15,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 
@@ -99,7 +99,7 @@ func newStreams(base *baseTransport, options StreamsOptions) (Transport, error) 
 	// With EnableRedirect, a Valkey replica redirects commands to its primary. Use a rueidis client, which follows
 	// those redirects.
 	if options.Client.Standalone.EnableRedirect {
-		client, err := conn.NewClient(base.router.option)
+		client, err := connector.NewClient(base.router.option)
 		if err != nil {
 			base.router.close()
 			err = base.secrets.Redact(redisError(err))

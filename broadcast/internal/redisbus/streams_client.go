@@ -7,6 +7,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/topology"
 )
@@ -33,7 +34,7 @@ func (c slotClient) Do(ctx context.Context, command rueidis.Completed) rueidis.R
 func (c slotClient) DoMulti(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
 	s, err := c.router.owner(c.slot)
 	if err != nil {
-		return conn.FailAll(err, len(commands))
+		return connector.FailAll(err, len(commands))
 	}
 	switch c.router.kind {
 	case topology.Name:

@@ -9,7 +9,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 )
 
 // A Deferred is a client of one server that opens at its first use. With ForceSingleClient, rueidis.NewClient returns
@@ -32,7 +32,7 @@ type openAttempt struct {
 
 // Defer returns a client that calls open when it is used, until open succeeds.
 func Defer(open func() (rueidis.Client, error)) *Deferred {
-	return &Deferred{open: open, builder: conn.Failing(rueidis.ErrClosing).B()}
+	return &Deferred{open: open, builder: connector.Failing(rueidis.ErrClosing).B()}
 }
 
 // Open returns the opened client, or a client whose calls fail with the reason why there is none.
@@ -42,10 +42,10 @@ func (d *Deferred) Open(ctx context.Context) rueidis.Client {
 	}
 	attempt := d.joinAttempt()
 	if attempt == nil {
-		return conn.Failing(rueidis.ErrClosing)
+		return connector.Failing(rueidis.ErrClosing)
 	}
 	if err := background.Wait(ctx, attempt.done); err != nil {
-		return conn.Failing(ctx.Err())
+		return connector.Failing(ctx.Err())
 	}
 	return attempt.client
 }
@@ -69,7 +69,7 @@ func (d *Deferred) run(attempt *openAttempt) {
 		d.opened.Store(&client)
 		return
 	}
-	attempt.client = conn.Failing(err)
+	attempt.client = connector.Failing(err)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.attempt = nil

@@ -7,6 +7,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 )
 
 // A client that starts without Redis builds commands as for a single server, until Client.Replace installs a cluster
@@ -18,12 +19,12 @@ func (conns *connSet) routable(command rueidis.Completed) rueidis.Completed {
 	if !conns.cluster {
 		return command
 	}
-	return ForCluster(conns.redis.B(), command)
+	return connector.ForCluster(conns.redis.B(), command)
 }
 
 // allRoutable is routable for a pipeline. It does not change the caller's slice.
 func (conns *connSet) allRoutable(commands []rueidis.Completed) []rueidis.Completed {
-	if !conns.cluster || !slices.ContainsFunc(commands, IsEarly) {
+	if !conns.cluster || !slices.ContainsFunc(commands, connector.IsEarly) {
 		return commands
 	}
 	return lists.Map(commands, conns.routable)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/internal/redis/dial"
 )
 
@@ -189,7 +190,7 @@ func (p *Pinned) Saturated() bool {
 	if p == nil {
 		return false
 	}
-	redis, ok := p.current.Load().redis.(*Connector)
+	redis, ok := p.current.Load().redis.(*connector.Connector)
 	return ok && redis.Saturated()
 }
 
@@ -216,7 +217,7 @@ func (p *Pinned) CloseWithin(ctx context.Context) {
 	if p == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, CloseGrace)
+	ctx, cancel := context.WithTimeout(ctx, connector.CloseGrace)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() {
 		p.current.Load().abort()

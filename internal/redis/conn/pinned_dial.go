@@ -8,6 +8,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/internal/redis/dial"
 )
 
@@ -24,7 +25,7 @@ const (
 func (p *Pinned) Dial(ctx context.Context) (net.Conn, error) {
 	conns := p.current.Load()
 	c, err := p.dial(ctx, conns)
-	return conns.redis.(*Connector).Adopt(c, err)
+	return conns.redis.(*connector.Connector).Adopt(c, err)
 }
 
 // dial opens a connection to the server of a connSet. If the address leads to another server, dial closes that

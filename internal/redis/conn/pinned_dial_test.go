@@ -12,6 +12,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/routetest"
@@ -85,7 +86,7 @@ func TestCommandsStayPinnedIfRueidisDropsTheContext(t *testing.T) {
 		wrong.onTrackingDial(&dial.Conn{Server: dial.ID{Run: "another server"}}, nil)
 		for p, want := range map[*Pinned]error{right: nil, wrong: ErrWrongServer} {
 			p.Live()
-			c := p.redis().(*Connector)
+			c := p.redis().(*connector.Connector)
 			c.Client = withoutContexts{c.Client}
 			if err := call(t.Context(), p.Client()); !errors.Is(err, want) {
 				t.Errorf("got %v, want %v", err, want)
@@ -116,6 +117,6 @@ func TestCloseWaitsOnceForASilentServer(t *testing.T) {
 		p := dialingWith(t, route.Option().DialCtxFn)
 		routetest.Burst(t.Context(), t, p.Client(), 4)
 		route.Freeze(memory.Data)
-		_ = routetest.Within(t, CloseGrace, func(context.Context) error { p.CloseWithin(context.Background()); return nil })
+		_ = routetest.Within(t, connector.CloseGrace, func(context.Context) error { p.CloseWithin(context.Background()); return nil })
 	})
 }

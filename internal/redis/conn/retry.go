@@ -11,6 +11,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
@@ -39,7 +40,7 @@ func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) (re
 		if !unsent && !refused {
 			return results
 		}
-		futileRead := errors.Is(first, ErrStillReplica) && OnlyReads(commands)
+		futileRead := errors.Is(first, ErrStillReplica) && connector.OnlyReads(commands)
 		if futileRead || !retry.wait(ctx) {
 			return results
 		}
@@ -81,7 +82,7 @@ type savedCommands struct {
 	all   []string // the backing array of parts
 	parts [][]string
 	reads []bool
-	flags Flags // applied to every rebuilt command
+	flags connector.Flags // applied to every rebuilt command
 }
 
 var spareSaved = sync.Pool{New: func() any { return new(savedCommands) }}
@@ -92,7 +93,7 @@ func (c *Client) save(commands []rueidis.Completed) *savedCommands {
 	size, writes := 0, false
 	for i := range commands {
 		size += len(commands[i].Commands())
-		writes = writes || MayWrite(&commands[i])
+		writes = writes || connector.MayWrite(&commands[i])
 	}
 	if !writes || !c.retryable(commands) {
 		return nil
@@ -105,7 +106,7 @@ func (c *Client) save(commands []rueidis.Completed) *savedCommands {
 		saved.parts = append(saved.parts, saved.all[from:])
 		saved.reads = append(saved.reads, commands[i].IsReadOnly())
 		if commands[i].IsBlock() {
-			saved.flags = Blocking
+			saved.flags = connector.Blocking
 		}
 	}
 	hasMulti := slices.ContainsFunc(saved.parts, func(parts []string) bool { return isCommand(parts, "MULTI") })
@@ -137,7 +138,7 @@ func (s *savedCommands) rebuild(
 	whole := isTransaction(s.parts)
 	for at := range results {
 		if whole || s.reads[at] || reply.IsFromReplica(results[at].Error()) {
-			commands = append(commands, Rebuild(b, s.parts[at], s.flags))
+			commands = append(commands, connector.Rebuild(b, s.parts[at], s.flags))
 			positions = append(positions, at)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
@@ -57,7 +58,7 @@ func (p *Pinned) sendWithRoleCheck(
 		all[0] = b.Role().Build()
 	}
 	for _, command := range commands {
-		all = append(all, Rebuild(b, command.Commands(), FlagsOf(command)&(Blocking|UnblockOnCancel|ReadOnly)))
+		all = append(all, connector.Rebuild(b, command.Commands(), connector.FlagsOf(command)&(connector.Blocking|connector.UnblockOnCancel|connector.ReadOnly)))
 	}
 	replies := conns.redis.DoMulti(ctx, all...)
 	if reply.IsError(replies[0].Error()) && !avoidsRole {
@@ -66,7 +67,7 @@ func (p *Pinned) sendWithRoleCheck(
 	}
 	if roleIn(replies[0]).NotPrimary() { // a server that reports no role counts as a primary
 		p.onReadOnly(conns, ErrNotPrimary)
-		return FailAll(&dial.Error{Cause: ErrNotPrimary}, len(commands))
+		return connector.FailAll(&dial.Error{Cause: ErrNotPrimary}, len(commands))
 	}
 	return replies[1:]
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
@@ -64,7 +65,7 @@ func token(user, password string, life time.Duration) answer {
 
 func newClient(t *testing.T, option rueidis.ClientOption) rueidis.Client {
 	t.Helper()
-	client, err := conn.NewClient(option)
+	client, err := connector.NewClient(option)
 	testutil.Check(t, err)
 	t.Cleanup(client.Close)
 	return client
@@ -180,7 +181,7 @@ func TestRejectedCredentialsAreNotShared(t *testing.T) {
 	old := newClient(t, option)
 	s.Do(t, "ACL", "SETUSER", "u", "resetpass", ">second")
 	tokens.say(token("u", "second", time.Hour))
-	if _, err := conn.NewClient(option); err == nil || !strings.Contains(err.Error(), "WRONGPASS") {
+	if _, err := connector.NewClient(option); err == nil || !strings.Contains(err.Error(), "WRONGPASS") {
 		t.Fatalf("with the revoked token: %v", err)
 	}
 	newClient(t, option)

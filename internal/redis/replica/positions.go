@@ -11,7 +11,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -105,13 +105,13 @@ func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) []r
 	results := c.Client.DoMulti(ctx, append(before, commands...)...)
 	answer, err := results[0].ToAny()
 	if reply.IsNetworkError(err) {
-		return conn.FailAll(err, len(commands))
+		return connector.FailAll(err, len(commands))
 	}
 	if send.IsUnsupported(err) {
 		c.noRole.Store(true) // use INFO next time; this read fails below, and goes to the primary
 	}
 	if now, ok := reply.ParseReplication(answer); !ok || at == nil || now.Role != reply.Replica || now.Source != at.Source || now.Offset < max(at.Offset, 0) {
-		return conn.FailAll(ErrBehind, len(commands))
+		return connector.FailAll(ErrBehind, len(commands))
 	}
 	return results[len(before):]
 }

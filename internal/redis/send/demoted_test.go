@@ -9,6 +9,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
@@ -57,7 +58,7 @@ func TestOnlyAClusterRedirectsAReadThatMissedADemotedServer(t *testing.T) {
 					check(t, err)
 					routes.redirector, routes.slotted, client.Replica = client.Redis, c.cluster, c.replica
 					defer routes.redirector.Close()
-					client.SetRedis(conn.Failing(&dial.Error{Cause: c.dialErr}))
+					client.SetRedis(connector.Failing(&dial.Error{Cause: c.dialErr}))
 
 					message, direct, err := read(t.Context(), client)
 					if !errors.Is(err, c.wantErr) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 )
 
 // WaitForPrimary returns the client for a write that has no fallback. During a failover, that client retries for up to
@@ -64,5 +64,5 @@ func (c *Client) hasExclusive() bool {
 // blocking returns a copy of a command that is flagged as blocking, which makes rueidis give its round trip an
 // exclusive connection.
 func (c *Client) blocking(command rueidis.Completed) rueidis.Completed {
-	return conn.Rebuild(c.Redis.B(), command.Commands(), conn.Blocking)
+	return connector.Rebuild(c.Redis.B(), command.Commands(), connector.Blocking)
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -217,7 +217,7 @@ func (s *selection) zoneOf(ctx context.Context, address string) string {
 	if zone, known := s.zones[address]; known {
 		return zone
 	}
-	redis, err := conn.NewClient(s.pool.serverOption(address))
+	redis, err := connector.NewClient(s.pool.serverOption(address))
 	if err != nil {
 		return ""
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/resp"
@@ -74,7 +74,7 @@ func connect(ctx context.Context, option rueidis.ClientOption) (_ rueidis.Client
 		}
 		return raw, err
 	}
-	client, err := conn.NewClient(option)
+	client, err := connector.NewClient(option)
 	if err != nil {
 		cancel()
 		return nil, nil, err

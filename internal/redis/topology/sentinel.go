@@ -16,7 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -165,7 +165,7 @@ var (
 // query asks one sentinel. Its dial is bounded by the timeout of the sentinels' dialer, not by ctx.
 func (s *sentinels) query(ctx context.Context, one *sentinel) (sentinelView, error) {
 	if one.client == nil {
-		client, err := conn.NewClient(s.sentinelOption(one.address))
+		client, err := connector.NewClient(s.sentinelOption(one.address))
 		if err != nil {
 			return sentinelView{}, err
 		}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
+	"github.com/go-nearcache/nearcache/internal/redis/connector"
 	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 )
 
@@ -56,13 +56,13 @@ func (s savedCommand) build(b rueidis.Builder) rueidis.Completed {
 	if s.NoReply() {
 		return s.Completed
 	}
-	command := conn.Rebuild(b, s.parts, conn.FlagsOf(s.Completed))
+	command := connector.Rebuild(b, s.parts, connector.FlagsOf(s.Completed))
 	slot := s.Slot()
 	if command.Slot() == keyslot.Count { // b builds for a cluster, and the original may be from before a late start
-		slot = conn.ClusterSlot(s.parts, slot)
+		slot = connector.ClusterSlot(s.parts, slot)
 	}
 	if slot >= keyslot.Count { // outside a cluster, or without a key
 		return command
 	}
-	return conn.InSlot(command, slot)
+	return connector.InSlot(command, slot)
 }

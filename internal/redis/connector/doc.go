@@ -1,0 +1,2 @@
+// Package connector changes how rueidis dials, queues and pools.
+package connector
