@@ -49,6 +49,9 @@ const (
 
 	// probeKey is the dummy key that shrink offers to make ristretto evict.
 	probeKey = 0
+
+	// maxFutileProbes is how often in a row ristretto may reject probeKey before shrink gives up.
+	maxFutileProbes = 1000
 )
 
 // numCounters returns ristretto's NumCounters. ristretto rounds its sketch and its Bloom filter up to powers of two,
@@ -123,14 +126,21 @@ func (s *store) apply(deleted, offered []*header) {
 
 // shrink makes ristretto evict until it exceeds its MaxCost by no more than tolerance. ristretto evicts only to admit a
 // key. So shrink offers a dummy key of cost 0, and raises its frequency until ristretto evicts for it.
+//
+// ristretto does not promise that, so shrink gives up if nothing is evicted. The next new entry then makes room.
 func (s *store) shrink(tolerance int64) {
-	for s.cache.RemainingCost() < -tolerance {
+	for futile := 0; futile < maxFutileProbes && s.cache.RemainingCost() < -tolerance; {
+		before := s.cache.RemainingCost()
 		for range 16 {
 			s.report(probeKey)
 		}
 		s.cache.Set(probeKey, nil, 0)
 		s.cache.Del(probeKey)
 		s.cache.Wait()
+		futile++
+		if s.cache.RemainingCost() > before {
+			futile = 0
+		}
 	}
 }
 

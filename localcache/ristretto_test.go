@@ -288,3 +288,29 @@ func TestCacheFromOutsideWorksInBubble(t *testing.T) {
 		r.Close()
 	})
 }
+
+// stubbornRistretto stands for a version of ristretto that evicts one byte for every so many keys of cost 0.
+type stubbornRistretto struct {
+	ristrettoCache
+	every, offers int64
+}
+
+func (r *stubbornRistretto) Set(uint64, *header, int64) bool {
+	r.offers++
+	return true
+}
+
+func (r *stubbornRistretto) RemainingCost() int64 { return -3 + r.offers/r.every }
+
+func TestShrinkEndsUnlessRistrettoKeepsEvicting(t *testing.T) {
+	for every, wantOffers := range map[int64]int64{maxFutileProbes: 3 * maxFutileProbes, 10 * maxFutileProbes: maxFutileProbes} {
+		s := openStore(100, func(*header, removalReason) {})
+		stubborn := &stubbornRistretto{ristrettoCache: s.cache, every: every}
+		s.cache = stubborn
+		s.shrink(0)
+		s.close()
+		if stubborn.offers != wantOffers {
+			t.Errorf("with an eviction for every %d keys, shrink offered %d, want %d", every, stubborn.offers, wantOffers)
+		}
+	}
+}
