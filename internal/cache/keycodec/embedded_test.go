@@ -130,6 +130,26 @@ func TestCollidingKeysThatCannotBeEncodedAreRefused(t *testing.T) {
 	}
 }
 
+func TestEmbeddingKeysAreRefusedIfTheCompilerHidesInheritance(t *testing.T) {
+	defer func(name string) {
+		generatedFile = name
+		layouts.Clear()
+	}(generatedFile)
+	generatedFile = "<another name>"
+	layouts.Clear()
+	for key, refused := range map[any]bool{
+		tenantAddr{}:                   true,
+		wrapped{}:                      true,
+		struct{ Peer tenantAddr }{}:    true,
+		struct{ Address netip.Addr }{}: false,
+		address:                        false,
+	} {
+		if err := CheckType(reflect.TypeOf(key), true); (err != nil) != refused {
+			t.Errorf("%T: %v", key, err)
+		}
+	}
+}
+
 func TestReservedKeys(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

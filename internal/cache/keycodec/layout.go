@@ -24,6 +24,7 @@ const (
 	asHex
 	asUUID
 	asFields
+	undecidable // CheckType refuses it: see mayDropFieldsUnnoticed
 )
 
 var layouts sync.Map // reflect.Type to *layout
@@ -45,6 +46,8 @@ func layoutOf(t reflect.Type) *layout {
 // formOf returns 0 for a type that has no form. CheckType refuses such a type.
 func formOf(t reflect.Type) form {
 	switch kind := t.Kind(); {
+	case mayDropFieldsUnnoticed(t):
+		return undecidable
 	case isText(t):
 		return asText
 	case kind == reflect.String:

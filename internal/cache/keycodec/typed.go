@@ -38,6 +38,9 @@ func CheckType(t reflect.Type, structs bool) error {
 	switch kind := t.Kind(); {
 	case kind == reflect.Pointer || kind == reflect.Interface:
 		return errors.New("it names a place in memory and not an item: use what it points to")
+	case layoutOf(t).form == undecidable:
+		return errors.New("this version of Go does not show whether its MarshalText covers all its fields: " +
+			"upgrade nearcache, or give its embedded field a name")
 	case layoutOf(t).form == asText, kind == reflect.String, kind == reflect.Bool, kind >= reflect.Int && kind <= reflect.Uint64:
 		return nil
 	case isByteArray(t), isNullableUUID(t):
