@@ -22,8 +22,22 @@ func (v value) identity() any {
 	return nil
 }
 
-// baggageMembers is the type of the immutable map in OpenTelemetry's baggage. It is internal to OpenTelemetry.
-var baggageMembers = reflect.TypeFor[baggage.Baggage]().Field(0).Type
+// baggageMembers is the type of the immutable map in OpenTelemetry's baggage. It is internal to OpenTelemetry. If it is
+// nil, no two baggages agree.
+var baggageMembers = leadingMap(reflect.TypeFor[baggage.Baggage]())
+
+// leadingMap returns the type of a struct's first field, if that is a named map. Otherwise it returns nil. A common
+// type such as string would make other values look like baggage.
+func leadingMap(t reflect.Type) reflect.Type {
+	if t.Kind() != reflect.Struct || t.NumField() == 0 {
+		return nil
+	}
+	first := t.Field(0).Type
+	if first.Kind() != reflect.Map || first.Name() == "" {
+		return nil
+	}
+	return first
+}
 
 type baggageText string
 

@@ -1,6 +1,7 @@
 package reqctx
 
 import (
+	"reflect"
 	"testing"
 
 	"go.opentelemetry.io/otel/baggage"
@@ -35,6 +36,15 @@ func TestValuesAgreeWithoutALookInside(t *testing.T) {
 	} {
 		if got := copyOf(test.a).agrees(copyOf(test.b)); got != test.agree {
 			t.Errorf("%s: agreement is %t", name, got)
+		}
+	}
+}
+
+func TestBaggageOfAnotherShapeIsNotRecognized(t *testing.T) {
+	t.Parallel()
+	for _, other := range []any{"", new(int), struct{}{}, struct{ text string }{}, struct{ members map[string]string }{}} {
+		if members := leadingMap(reflect.TypeOf(other)); members != nil {
+			t.Errorf("a %T counts as baggage with a %v", other, members)
 		}
 	}
 }
