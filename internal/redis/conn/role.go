@@ -57,8 +57,9 @@ func (p *Pinned) sendWithRoleCheck(
 	} else {
 		all[0] = b.Role().Build()
 	}
+	const kept = connector.Blocking | connector.UnblockOnCancel | connector.ReadOnly
 	for _, command := range commands {
-		all = append(all, connector.Rebuild(b, command.Commands(), connector.FlagsOf(command)&(connector.Blocking|connector.UnblockOnCancel|connector.ReadOnly)))
+		all = append(all, connector.Rebuild(b, command.Commands(), connector.FlagsOf(command)&kept))
 	}
 	replies := conns.redis.DoMulti(ctx, all...)
 	if reply.IsError(replies[0].Error()) && !avoidsRole {

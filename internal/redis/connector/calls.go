@@ -92,7 +92,8 @@ func (c *Connector) mayShare(n int) bool {
 // blocking command when its context ends.
 func Send(ctx context.Context, redis rueidis.CoreClient, commands ...rueidis.Completed) []rueidis.RedisResult {
 	_, isConnector := redis.(*Connector)
-	onlyWraps := isConnector && len(commands) == 1 && commands[0].IsBlock() // Connector.Do would call DoMulti with a new slice
+	// For a blocking command, Connector.Do would only call DoMulti with a new slice.
+	onlyWraps := isConnector && len(commands) == 1 && commands[0].IsBlock()
 	if len(commands) == 1 && !onlyWraps {
 		return []rueidis.RedisResult{redis.Do(ctx, commands[0])}
 	}

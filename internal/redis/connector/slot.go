@@ -8,7 +8,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
 )
 
-// noKey is the slot of a command without keys, from the builder of a cluster client. An early command's slot is higher.
+// A command's Slot holds the hash slot of its key, and rueidis marks two cases in the bits above it.
+
+// noKey is the slot of a command without keys, from the builder of a cluster client. Other builders set the bit
+// onFirst in every command, so their slots are higher.
 const noKey = keyslot.Count
 
 // onFirst is the slot of a command without keys outside a cluster, and of one from OnFirstConnection. rueidis sends
@@ -38,8 +41,8 @@ func slotOf(commands []rueidis.Completed) uint16 {
 	return noKey
 }
 
-// IsEarly reports whether a command comes from the builder of a client that is no cluster client. A cluster client
-// would panic on its slot.
+// IsEarly reports whether a command for a cluster was built before the client knew that it has one: by the builder of
+// a single server. A cluster client would panic on its slot.
 func IsEarly(command rueidis.Completed) bool { return command.Slot() > noKey }
 
 // ClusterSlot returns the slot that the builder of a cluster client would have given to a command with these arguments

@@ -21,8 +21,8 @@ type derivedName struct {
 // derivedNames maps a weak.Pointer[tls.Config] to its *derivedName. A rueidis.ClientOption has no field for this.
 var derivedNames sync.Map
 
-// AcceptOwnNames lets [Connect] also accept a certificate for the dialed host, while config keeps its present ServerName.
-// It does not apply to a clone of config, or to a user's dial function.
+// AcceptOwnNames lets [Connect] also accept a certificate for the dialed host, while config keeps its present
+// ServerName. It does not apply to a clone of config, or to a user's dial function.
 func AcceptOwnNames(config *tls.Config) {
 	key := weak.Make(config)
 	derivedNames.Store(key, &derivedName{name: config.ServerName})

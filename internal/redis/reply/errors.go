@@ -69,7 +69,7 @@ var byPhrase = []struct {
 	{"db index", BadDatabase}, {"select is not allowed", NoDatabases}, {"client names cannot", BadClientName},
 }
 
-// A HandshakeError is an error reply to the first commands of a connection, which package conn reads itself, before
+// A HandshakeError is an error reply to the first commands of a connection, which package dial reads itself, before
 // rueidis gets the connection.
 type HandshakeError string
 

@@ -84,7 +84,9 @@ func CheckingDials(option rueidis.ClientOption, check func(ctx context.Context, 
 }
 
 // dialFor makes the connection that rueidis has asked a DialCtxFn for.
-func dialFor(ctx context.Context, option rueidis.ClientOption, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
+func dialFor(
+	ctx context.Context, option rueidis.ClientOption, address string, dialer *net.Dialer, secure *tls.Config,
+) (net.Conn, error) {
 	option.InitAddress, option.Dialer, option.TLSConfig = []string{address}, *dialer, secure
 	return dial.Connect(ctx, option)
 }
