@@ -132,8 +132,11 @@ func openFour(t *testing.T, first, others *memory.Route) rueidis.Client {
 	})
 	others.SetLatency(time.Millisecond)
 	first.SetLatency(time.Millisecond)
-	for dials.Load() < 4 {
+	for range 10 {
 		concurrently(t, 20, time.Second, func(ctx context.Context) error { return getShared(ctx, client) })
+	}
+	if n := dials.Load(); n != 4 {
+		t.Fatalf("concurrent calls have opened %d connections, want 4", n)
 	}
 	return client
 }

@@ -100,5 +100,5 @@
 //     TestDefaultDelaysAreThoseOfRueidis
 //   - tracking/dedicated.go, on client.go and pipe.go: a client survives a refused first dial, and its first read holds
 //     the reply to HELLO. Otherwise Open fails, or sends one more command.
-//     TestDefaults, TestMinimalRightsLeaveOneLineInTheLog
+//     TestOpenIsCancelledAtEveryStep
 package connector
