@@ -8,6 +8,16 @@ import (
 	"github.com/redis/rueidis"
 )
 
+// LimitedKey is the context key that marks the library's own commands, with any value but nil. They use at most
+// maxExclusive exclusive connections, whereas a user's blocking commands have no limit. A marked command must not
+// really block, as BLPOP does, because it may fall back to a shared connection.
+type LimitedKey struct{}
+
+// PromptCancelKey is the context key that marks a command that must return as soon as its context ends. Such a command
+// uses a shared connection from another goroutine. An unmarked command may run on the caller's goroutine, where rueidis
+// ignores the context if another caller has just begun to redial the connection.
+type PromptCancelKey struct{}
+
 // Do sends one command.
 func (c *Connector) Do(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
 	if command.IsBlock() || !c.pipelining {

@@ -48,11 +48,6 @@ type pool struct {
 	timer   *time.Timer    // calls trim; runs while open exceeds base
 }
 
-// LimitedKey is the context key that marks the library's own commands, with any value but nil. They use at most
-// maxExclusive exclusive connections, whereas a user's blocking commands have no limit. A marked command must not
-// really block, as BLPOP does, because it may fall back to a shared connection.
-type LimitedKey struct{}
-
 func (p *pool) init(owner *Connector, option *rueidis.ClientOption) {
 	p.owner = owner
 	p.base = int32(cmp.Or(option.BlockingPoolMinSize, idleConnections)) //nolint:gosec // a number of connections

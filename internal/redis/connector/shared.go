@@ -10,11 +10,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
-// PromptCancelKey is the context key that marks a command that must return as soon as its context ends. Such a command
-// uses a shared connection from another goroutine. An unmarked command may run on the caller's goroutine, where rueidis
-// ignores the context if another caller has just begun to redial the connection.
-type PromptCancelKey struct{}
-
 // A sender sends a call's commands with the given context, and returns one result for each.
 type sender func(context.Context) []rueidis.RedisResult
 
