@@ -27,13 +27,13 @@ func TestVersionsScriptRunsTheTestOfEachAssumption(t *testing.T) {
 			tests.WriteString(read(file))
 		}
 	}
-	names := regexp.MustCompile(`\bTest[A-Z]\w+`).FindAllString(read("doc.go"), -1)
+	names := regexp.MustCompile(`\bTest[A-Z]\w+`).FindAllString(read("README.md"), -1)
 	if len(names) == 0 {
-		t.Fatal("doc.go names no test")
+		t.Fatal("README.md names no test")
 	}
 	for _, name := range names {
 		if !strings.Contains(tests.String(), "func "+name+"(") {
-			t.Errorf("doc.go names %s, which is in none of the rueidis_packages of scripts/test-versions", name)
+			t.Errorf("README.md names %s, which is in none of the rueidis_packages of scripts/test-versions", name)
 		}
 	}
 }
