@@ -16,7 +16,7 @@ import (
 
 // Options configure a Pinned. Redis and Timeout are required.
 type Options struct {
-	// Redis configures the connections to Redis.InitAddress[0]. It should come from Bound.
+	// Redis configures the connections to Redis.InitAddress[0]. It should come from dial.Bound.
 	Redis rueidis.ClientOption
 
 	// Timeout bounds the retries of a command that no server has executed, and the commands in flight on a replaced
@@ -126,9 +126,9 @@ func (p *Pinned) RunID() string {
 	return p.current.Load().server.Run
 }
 
-// moveOn switches to new connections once the pinned server is known not to be the primary. Unlike rotate alone, it
-// also ends the running calls and the subscriptions, after Options.Timeout. The caller holds mu.
-func (p *Pinned) moveOn(server dial.ID) {
+// endTermAndRotate switches to new connections once the pinned server is known not to be the primary. Unlike rotate
+// alone, it also ends the running calls and the subscriptions, after Options.Timeout. The caller holds mu.
+func (p *Pinned) endTermAndRotate(server dial.ID) {
 	if !p.closed.Load() && p.hasAddress() {
 		p.rotate(server, p.endTerm())
 	}
@@ -176,7 +176,7 @@ func (p *Pinned) onReadOnly(conns *connSet, refusal error) {
 	demoted := p.current.Load() == conns && !p.options.Replica
 	live := p.live.Load()
 	if demoted {
-		p.moveOn(dial.ID{})
+		p.endTermAndRotate(dial.ID{})
 	}
 	p.mu.Unlock()
 	if demoted && live {

@@ -160,9 +160,9 @@ func (p *Pinned) onWrongServer(server dial.ID, conns *connSet, refusal error) {
 	demoted := server.Replica && server.Same(conns.server)
 	switch {
 	case demoted:
-		p.moveOn(dial.ID{})
+		p.endTermAndRotate(dial.ID{})
 	case !server.Replica && !live: // without a tracking connection to stay with, follow the new primary
-		p.moveOn(server)
+		p.endTermAndRotate(server)
 	}
 	p.mu.Unlock()
 

@@ -27,7 +27,7 @@ func (p *Pinned) onTrackingDial(c *dial.Conn, err error) {
 	p.avoidUnsafeRole(c.Server)
 	demoted := p.dialed.Same(p.current.Load().server) && p.dialed.Replica && !p.options.Replica
 	if demoted { // after any other change, Live moves the connections
-		p.moveOn(dial.ID{})
+		p.endTermAndRotate(dial.ID{})
 	}
 }
 
@@ -53,7 +53,7 @@ func (p *Pinned) Live() {
 	case server.Run == "" || current.server.Run == "": // maybe the same server, so let running calls finish
 		p.rotate(server, p.term.Load())
 	case !server.Same(current.server):
-		p.moveOn(server)
+		p.endTermAndRotate(server)
 	}
 }
 
@@ -67,7 +67,7 @@ func (p *Pinned) Lost(demoted bool) {
 	defer p.mu.Unlock()
 	p.live.Store(false)
 	if demoted {
-		p.moveOn(dial.ID{})
+		p.endTermAndRotate(dial.ID{})
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 // A Backlog keeps calls out of rueidis's queues while one server is silent. A command stays in its queue after its
-// timeout, and rueidis ignores the caller's context while that queue is full.
+// timeout, and rueidis's default queue ignores the caller's context while it is full.
 //
 // So once the calls since the last reply nearly fill the queues, further calls wait at a gate. The next reply on any
 // connection opens it. A call that times out meanwhile is never sent. The zero value is ready, and a nil Backlog lets

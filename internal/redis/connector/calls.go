@@ -9,13 +9,13 @@ import (
 )
 
 // LimitedKey is the context key that marks the library's own commands, with any value but nil. They use at most
-// maxExclusive exclusive connections, whereas a user's blocking commands have no limit. A marked command must not
-// really block, as BLPOP does, because it may fall back to a shared connection.
+// maxExclusive exclusive connections, and must not really block, because they may fall back to a shared one. They are
+// not copied for another goroutine, so their caller must not reuse them after a timeout.
 type LimitedKey struct{}
 
-// PromptCancelKey is the context key that marks a command that must return as soon as its context ends. Such a command
-// uses a shared connection from another goroutine. An unmarked command may run on the caller's goroutine, where rueidis
-// ignores the context if another caller has just begun to redial the connection.
+// PromptCancelKey is the context key that marks a command that must return as soon as its context ends, even if it
+// then runs after the caller's next command. It uses another goroutine, because rueidis ignores the context while
+// another caller redials the connection.
 type PromptCancelKey struct{}
 
 // Do sends one command.
@@ -112,7 +112,7 @@ func Send(ctx context.Context, redis rueidis.CoreClient, commands ...rueidis.Com
 
 // DoCache reads through rueidis's own cache, if that is enabled.
 func (c *Connector) DoCache(ctx context.Context, command rueidis.Cacheable, ttl time.Duration) rueidis.RedisResult {
-	return c.sendShared(ctx, 1, func(ctx context.Context) []rueidis.RedisResult {
+	return c.readDetached(ctx, 1, func(ctx context.Context) []rueidis.RedisResult {
 		return []rueidis.RedisResult{c.Client.DoCache(ctx, command, ttl)}
 	})[0]
 }
@@ -122,7 +122,7 @@ func (c *Connector) DoMultiCache(ctx context.Context, commands ...rueidis.Cachea
 	if len(commands) == 0 {
 		return nil
 	}
-	return c.sendShared(ctx, len(commands), func(ctx context.Context) []rueidis.RedisResult {
+	return c.readDetached(ctx, len(commands), func(ctx context.Context) []rueidis.RedisResult {
 		return c.Client.DoMultiCache(ctx, commands...)
 	})
 }

@@ -182,7 +182,7 @@ func (c *Connector) add(dialed *dial.Conn, pooled bool, err error) (net.Conn, er
 }
 
 // Saturated reports whether the commands with a LimitedKey use all the exclusive connections that they may.
-func (c *Connector) Saturated() bool { return len(c.pool.slots) == maxExclusive }
+func (c *Connector) Saturated() bool { return len(c.pool.permits) == maxExclusive }
 
 // Abort closes the connections, even if they are in use.
 func (c *Connector) Abort() {

@@ -20,10 +20,10 @@ type outcome struct {
 	panicked any
 }
 
-// detach starts a detachedCall. missing means that the caller has just found no connection.
-func (c *Connector) detach(lent *background.Loan, missing, ordered bool, send sender) detachedCall {
+// detach starts a detachedCall. tried means that the caller has just tried in vain, so a dial is needed.
+func (c *Connector) detach(lent *background.Loan, tried, ordered bool, send sender) detachedCall {
 	call := detachedCall{ctx: c.withPurpose(lent, useShared), ordered: ordered, ended: make(chan outcome, 1)}
-	dialsAtOnce := missing || !c.single
+	dialsAtOnce := tried || !c.single
 	if dialsAtOnce {
 		c.connecting.Add(1)
 	}

@@ -34,7 +34,7 @@ type pool struct {
 	owner       *Connector
 	base        int32 // connections that stay open without traffic
 	dialTimeout time.Duration
-	slots       chan struct{} // a semaphore: one token for each running command with a LimitedKey
+	permits     chan struct{} // a semaphore: one token for each running command with a LimitedKey
 
 	open atomic.Int32 // the number of open connections
 	busy atomic.Int32 // callers that hold a connection or wait for one
@@ -52,7 +52,7 @@ func (p *pool) init(owner *Connector, option *rueidis.ClientOption) {
 	p.owner = owner
 	p.base = int32(cmp.Or(option.BlockingPoolMinSize, idleConnections)) //nolint:gosec // a number of connections
 	p.dialTimeout = cmp.Or(option.Dialer.Timeout, rueidis.DefaultDialTimeout)
-	p.slots = make(chan struct{}, maxExclusive)
+	p.permits = make(chan struct{}, maxExclusive)
 }
 
 // counts reports whether a dial with this purpose adds a connection to the pool. rueidis's Dedicate takes no context,
@@ -83,13 +83,13 @@ func (p *pool) leave() {
 func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis.RedisResult {
 	c := p.owner
 	if c.single && ctx.Value(LimitedKey{}) != nil {
-		if !p.acquireSlot(ctx, len(commands)) {
+		if !p.acquirePermit(ctx, len(commands)) {
 			if err := ctx.Err(); err != nil {
 				return FailAll(&dial.Error{Cause: err}, len(commands))
 			}
 			return c.DoMulti(ctx, p.forSharing(commands)...)
 		}
-		defer func() { <-p.slots }()
+		defer func() { <-p.permits }()
 	}
 	p.enter()
 	defer p.leave()
@@ -109,11 +109,11 @@ func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis
 	}
 }
 
-// acquireSlot waits until a pipeline of n commands may take an exclusive connection. If the pipeline could use a shared
-// connection instead, acquireSlot gives up after a quarter of the time until ctx's deadline.
-func (p *pool) acquireSlot(ctx context.Context, n int) bool {
+// acquirePermit waits until a pipeline of n commands may take an exclusive connection. If the pipeline could use a
+// shared connection instead, acquirePermit gives up after a quarter of the time until ctx's deadline.
+func (p *pool) acquirePermit(ctx context.Context, n int) bool {
 	select {
-	case p.slots <- struct{}{}:
+	case p.permits <- struct{}{}:
 		return true
 	default:
 	}
@@ -122,7 +122,7 @@ func (p *pool) acquireSlot(ctx context.Context, n int) bool {
 		share = time.After(time.Until(deadline) / 4)
 	}
 	select {
-	case p.slots <- struct{}{}:
+	case p.permits <- struct{}{}:
 		return true
 	case <-share:
 	case <-ctx.Done():

@@ -29,17 +29,17 @@ func (c *Connector) mayTryShared(ctx context.Context) bool {
 	return c.connecting.Load() == 0 && ctx.Value(PromptCancelKey{}) == nil
 }
 
-// sendDetached sends commands on other goroutines, which may outlive the call. missing is as for detach.
+// sendDetached sends commands on other goroutines, which may outlive the call. tried is as for detach.
 //
 // The goroutines get copies, because rueidis recycles a command even after a late reply. By then the caller may be
 // sending that command again, or have put other commands into the slice.
-func (c *Connector) sendDetached(ctx context.Context, missing bool, commands []rueidis.Completed) []rueidis.RedisResult {
+func (c *Connector) sendDetached(ctx context.Context, tried bool, commands []rueidis.Completed) []rueidis.RedisResult {
 	if ctx.Value(LimitedKey{}) != nil { // the library does not reuse its own commands after a timeout
-		return c.sendByShard(ctx, missing, commands)
+		return c.sendByShard(ctx, tried, commands)
 	}
 	b := c.B()
 	copies := lists.Map(commands, func(command rueidis.Completed) rueidis.Completed { return clone(b, command) })
-	results := c.sendByShard(ctx, missing, copies)
+	results := c.sendByShard(ctx, tried, copies)
 	if !slices.ContainsFunc(results, unanswered) {
 		recycle(commands)
 	}
@@ -50,7 +50,7 @@ func unanswered(result rueidis.RedisResult) bool { return result.NonRedisError()
 
 // sendByShard makes one detachedCall for each shard of a cluster. When ctx ends, only the commands of the shards that
 // have not answered fail.
-func (c *Connector) sendByShard(ctx context.Context, missing bool, commands []rueidis.Completed) []rueidis.RedisResult {
+func (c *Connector) sendByShard(ctx context.Context, tried bool, commands []rueidis.Completed) []rueidis.RedisResult {
 	var shards [][]int
 	if c.shards != nil && len(commands) > 1 {
 		shards = c.shards.Split(commands)
@@ -60,7 +60,7 @@ func (c *Connector) sendByShard(ctx context.Context, missing bool, commands []ru
 	start := func(commands []rueidis.Completed) detachedCall {
 		anyNode := slotOf(commands) == noKey // a cluster's commands without a key have no order
 		ordered := !OnlyReads(commands) && !anyNode && ctx.Value(PromptCancelKey{}) == nil
-		return c.detach(lent, missing, ordered, c.senderOf(lent, commands))
+		return c.detach(lent, tried, ordered, c.senderOf(lent, commands))
 	}
 	if len(shards) < 2 {
 		return start(commands).wait(ctx, len(commands))
@@ -93,10 +93,9 @@ func (c *Connector) senderOf(caller *background.Loan, commands []rueidis.Complet
 	}
 }
 
-// sendShared sends n reads on another goroutine, which dials their shared connection if necessary. It waits until ctx
-// ends.
-func (c *Connector) sendShared(ctx context.Context, n int, send sender) []rueidis.RedisResult {
+// readDetached sends n reads on another goroutine, which may dial their shared connection. It waits until ctx ends.
+func (c *Connector) readDetached(ctx context.Context, n int, send sender) []rueidis.RedisResult {
 	lent := background.Lend(ctx)
 	defer lent.End()
-	return c.detach(lent, true, false, send).wait(ctx, n)
+	return c.detach(lent, true /* tried */, false /* ordered */, send).wait(ctx, n)
 }

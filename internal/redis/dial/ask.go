@@ -32,7 +32,7 @@ var infoServer = []string{"INFO", "server"}
 // authenticates if there are credentials. After an error that is not the server's reply, the connection is unusable.
 func Ask(ctx context.Context, conn net.Conn, username, password string) (ID, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
-	id, err := identify(ctx, conn, username, password)
+	id, err := askID(ctx, conn, username, password)
 	interrupted := !stop()
 	if interrupted && err == nil {
 		err = ctx.Err()
@@ -43,7 +43,7 @@ func Ask(ctx context.Context, conn net.Conn, username, password string) (ID, err
 	return id, err
 }
 
-func identify(ctx context.Context, conn net.Conn, username, password string) (ID, error) {
+func askID(ctx context.Context, conn net.Conn, username, password string) (ID, error) {
 	h := handshake{conn: conn, r: bufio.NewReader(conn)}
 	id, info, err := h.greet(username, password)
 	if err != nil {

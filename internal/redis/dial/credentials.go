@@ -77,28 +77,28 @@ type issuer struct {
 // forDial returns the credentials for a new connection. If a call of AuthCredentialsFn is running or due, forDial waits
 // for it for at most a quarter of the timeout. It then uses the cached credentials, even old ones, which Redis may
 // still accept. If none can be reused, it calls AuthCredentialsFn itself.
-func (s *issuer) forDial(ctx context.Context) (*grant, error) {
-	s.mu.Lock()
+func (iss *issuer) forDial(ctx context.Context) (*grant, error) {
+	iss.mu.Lock()
 	var shared *request
 	switch {
-	case s.held.shareable():
-		shared = s.renewalIfDue()
-	case s.held == nil: // wait for the first call, whose result may be reusable
-		shared = s.running
+	case iss.held.shareable():
+		shared = iss.renewalIfDue()
+	case iss.held == nil: // wait for the first call, whose result may be reusable
+		shared = iss.running
 	}
 	if shared != nil {
-		s.mu.Unlock()
-		brief, cancel := context.WithDeadline(ctx, shared.began.Add(s.timeout/4))
+		iss.mu.Unlock()
+		brief, cancel := context.WithDeadline(ctx, shared.began.Add(iss.timeout/4))
 		_ = background.Wait(brief, shared.done)
 		cancel()
-		s.mu.Lock()
+		iss.mu.Lock()
 	}
-	if held := s.held; held.shareable() {
-		s.mu.Unlock()
+	if held := iss.held; held.shareable() {
+		iss.mu.Unlock()
 		return held, nil
 	}
-	own := s.start()
-	s.mu.Unlock()
+	own := iss.start()
+	iss.mu.Unlock()
 	if err := background.Wait(ctx, own.done); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrSlowCredentials, err)
 	}
@@ -106,130 +106,130 @@ func (s *issuer) forDial(ctx context.Context) (*grant, error) {
 }
 
 // renew renews the credentials if that is due. It returns the latest credentials, and when to call renew again.
-func (s *issuer) renew(ctx context.Context) (latest *grant, next time.Time) {
-	s.mu.Lock()
-	renewal := s.renewalIfDue()
-	s.mu.Unlock()
+func (iss *issuer) renew(ctx context.Context) (latest *grant, next time.Time) {
+	iss.mu.Lock()
+	renewal := iss.renewalIfDue()
+	iss.mu.Unlock()
 	if renewal != nil && background.Wait(ctx, renewal.done) != nil {
 		return nil, time.Time{}
 	}
-	s.mu.Lock()
-	latest, next, failure := s.held, s.next, s.failure
-	s.mu.Unlock()
+	iss.mu.Lock()
+	latest, next, failure := iss.held, iss.next, iss.failure
+	iss.mu.Unlock()
 	if failure != nil {
-		s.warn(ctx, failure)
+		iss.warn(ctx, failure)
 	}
 	return latest, next
 }
 
 // renewalIfDue returns the request that renews the credentials, or nil if none is due. The caller holds mu.
-func (s *issuer) renewalIfDue() *request {
-	if s.next.IsZero() || time.Now().Before(s.next) {
+func (iss *issuer) renewalIfDue() *request {
+	if iss.next.IsZero() || time.Now().Before(iss.next) {
 		return nil
 	}
-	if s.running != nil {
-		return s.running
+	if iss.running != nil {
+		return iss.running
 	}
-	return s.start()
+	return iss.start()
 }
 
 // start calls AuthCredentialsFn on its own goroutine, because the function takes no context. The caller holds mu.
-func (s *issuer) start() *request {
-	s.requests++
-	r := &request{number: s.requests, began: time.Now(), done: make(chan struct{})}
-	if s.running == nil {
-		s.running = r
+func (iss *issuer) start() *request {
+	iss.requests++
+	r := &request{number: iss.requests, began: time.Now(), done: make(chan struct{})}
+	if iss.running == nil {
+		iss.running = r
 	}
-	stop := background.AfterFunc(s.timeout, func() {
-		s.finish(r, nil, fmt.Errorf("%w within %v (Dialer.Timeout)", ErrSlowCredentials, s.timeout))
+	stop := background.AfterFunc(iss.timeout, func() {
+		iss.finish(r, nil, fmt.Errorf("%w within %v (Dialer.Timeout)", ErrSlowCredentials, iss.timeout))
 	})
 	go func() {
-		credentials, err := s.ask(rueidis.AuthCredentialsContext{Address: s.remote})
+		credentials, err := iss.ask(rueidis.AuthCredentialsContext{Address: iss.remote})
 		stop()
-		s.secrets.Add(credentials.Password)
-		s.finish(r, &grant{AuthCredentials: credentials}, s.secrets.Redact(err))
+		iss.secrets.Add(credentials.Password)
+		iss.finish(r, &grant{AuthCredentials: credentials}, iss.secrets.Redact(err))
 	}()
 	return r
 }
 
 // finish records the result of a request. A result that arrives after the timeout still serves later connections.
-func (s *issuer) finish(r *request, g *grant, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.running == r {
-		s.running = nil
+func (iss *issuer) finish(r *request, g *grant, err error) {
+	iss.mu.Lock()
+	defer iss.mu.Unlock()
+	if iss.running == r {
+		iss.running = nil
 	}
 	switch {
-	case r.number < s.heldFrom: // ignore the result: a newer call has already returned
+	case r.number < iss.heldFrom: // ignore the result: a newer call has already returned
 	case err != nil:
-		s.failure = err
-		s.postpone()
+		iss.failure = err
+		iss.postpone()
 	default:
-		s.hold(g)
-		s.heldFrom = r.number
+		iss.hold(g)
+		iss.heldFrom = r.number
 	}
 	r.complete(g, err)
 }
 
 // hold replaces the credentials and schedules their renewal. The caller holds mu.
-func (s *issuer) hold(g *grant) {
-	accepted := s.held == nil || !s.held.rejected.Load()
+func (iss *issuer) hold(g *grant) {
+	accepted := iss.held == nil || !iss.held.rejected.Load()
 	overdue := !g.RefreshAfter.IsZero() && !g.RefreshAfter.After(time.Now())
-	s.held, s.failure = g, nil
-	s.next = s.notTooSoon(g.RefreshAfter)
+	iss.held, iss.failure = g, nil
+	iss.next = iss.notTooSoon(g.RefreshAfter)
 	if accepted {
-		s.logged.Reset()
+		iss.logged.Reset()
 	}
 	if overdue { // RefreshAfter has already passed, so back off instead of asking in a loop
-		s.postpone()
+		iss.postpone()
 	} else if accepted {
-		s.backoff.Reset()
+		iss.backoff.Reset()
 	}
 }
 
 // postpone schedules the next renewal after a failure. The caller holds mu.
-func (s *issuer) postpone() { s.next = time.Now().Add(background.Jitter(s.backoff.Next())) }
+func (iss *issuer) postpone() { iss.next = time.Now().Add(background.Jitter(iss.backoff.Next())) }
 
 // notTooSoon delays the time of a renewal until at least the minimum backoff from now. The zero time means never.
-func (s *issuer) notTooSoon(at time.Time) time.Time {
-	if earliest := time.Now().Add(s.backoff.Min); !at.IsZero() && at.Before(earliest) {
+func (iss *issuer) notTooSoon(at time.Time) time.Time {
+	if earliest := time.Now().Add(iss.backoff.Min); !at.IsZero() && at.Before(earliest) {
 		return earliest
 	}
 	return at
 }
 
 // reject records that Redis has refused a grant.
-func (s *issuer) reject(g *grant) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (iss *issuer) reject(g *grant) {
+	iss.mu.Lock()
+	defer iss.mu.Unlock()
 	first := g.reject()
-	if first && g == s.held {
-		s.postpone()
+	if first && g == iss.held {
+		iss.postpone()
 	}
 }
 
-func (s *issuer) sessionStarted() { s.sessions.Add(1) }
+func (iss *issuer) sessionStarted() { iss.sessions.Add(1) }
 
-func (s *issuer) sessionEnded() { s.sessions.Add(-1) }
+func (iss *issuer) sessionEnded() { iss.sessions.Add(-1) }
 
 // unused reports whether the issuer can be dropped: it has no open connection, and no credentials that are still
 // current.
-func (s *issuer) unused() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.sessions.Load() == 0 && !time.Now().Before(s.next)
+func (iss *issuer) unused() bool {
+	iss.mu.Lock()
+	defer iss.mu.Unlock()
+	return iss.sessions.Load() == 0 && !time.Now().Before(iss.next)
 }
 
 // warn logs a failed renewal, unless it repeats earlier ones.
-func (s *issuer) warn(ctx context.Context, failure error) {
-	text := s.secrets.Redact(failure).Error()
-	s.mu.Lock()
-	logs := s.logged.Logs(text)
-	s.mu.Unlock()
+func (iss *issuer) warn(ctx context.Context, failure error) {
+	text := iss.secrets.Redact(failure).Error()
+	iss.mu.Lock()
+	logs := iss.logged.Logs(text)
+	iss.mu.Unlock()
 	if logs {
 		const advice = ": correct what AuthCredentialsFn returns: " +
 			"the connections last only while the server accepts the old credentials"
-		s.logger.LogAttrs(ctx, slog.LevelWarn, "tracking: credentials are not renewed; will try again",
-			slog.String("server", s.address), slog.String("error", text+advice))
+		iss.logger.LogAttrs(ctx, slog.LevelWarn, "tracking: credentials are not renewed; will try again",
+			slog.String("server", iss.address), slog.String("error", text+advice))
 	}
 }

@@ -1,5 +1,5 @@
 // Package dial opens one connection to Redis, and finds out which server it has reached. It sends no command after the
-// handshake, and never dials again: packages connector and conn decide when to dial.
+// handshake. Packages connector and conn decide when to dial.
 //
 // A connection is made in up to three steps:
 //
@@ -12,7 +12,5 @@
 // they can be combined, and apply to all clients made from that option.
 //
 // The other files explain failures. [CheckAddress] refuses a malformed address. An [Error] proves that a command was not
-// sent. [Remedy] says what to do about it. step.go names the steps in which a tracking connection can fail.
-//
-// Package connector lists what session.go assumes about rueidis.
+// sent, and [Remedy] says what to do about it.
 package dial

@@ -20,7 +20,7 @@ func NotSent(err error) bool {
 	return ok
 }
 
-// The values of tracking.LinkError.Step that other packages compare, to learn why a tracking connection was dropped.
+// The values of tracking.LinkError.Step that other packages compare, which must not import package tracking.
 const (
 	StepConnection = "connection"    // the tracking connection has closed
 	StepHello      = "HELLO 3"       // the first command of the tracking connection has failed

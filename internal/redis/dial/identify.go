@@ -59,7 +59,7 @@ func ReportRunID(redis rueidis.ClientOption, reached func(run string)) rueidis.C
 	})
 }
 
-// Identifying returns an option that identifies the server of each connection, and passes the result to reached.
+// Identifying returns an option that dials only the first address. It passes each connection and its ID to reached.
 func Identifying(redis rueidis.ClientOption, reached func(*Conn, error)) rueidis.ClientOption {
 	option := redis
 	option.DialFn = nil
