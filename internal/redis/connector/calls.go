@@ -110,6 +110,11 @@ func Send(ctx context.Context, redis rueidis.CoreClient, commands ...rueidis.Com
 	return redis.DoMulti(ctx, commands...)
 }
 
+// FailAll returns n results with the same error.
+func FailAll(err error, n int) []rueidis.RedisResult {
+	return slices.Repeat([]rueidis.RedisResult{rueidis.NewErrorResult(err)}, n)
+}
+
 // DoCache reads through rueidis's own cache, if that is enabled.
 func (c *Connector) DoCache(ctx context.Context, command rueidis.Cacheable, ttl time.Duration) rueidis.RedisResult {
 	return c.readDetached(ctx, 1, func(ctx context.Context) []rueidis.RedisResult {

@@ -3,6 +3,7 @@ package connector
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"maps"
 	"net"
 	"slices"
@@ -90,6 +91,15 @@ func NewLazy(option rueidis.ClientOption, connect ConnectFunc) (*Connector, erro
 		return nil, err
 	}
 	return c, nil // err is only the refusal of the first dial
+}
+
+// Failing returns a client whose calls fail with err. It never connects, and needs no Close.
+func Failing(err error) rueidis.Client {
+	client, _ := rueidis.NewClient(rueidis.ClientOption{
+		InitAddress: []string{"unconnected"}, ForceSingleClient: true, DisableRetry: true, DisableCache: true,
+		DialCtxFn: func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) { return nil, err },
+	})
+	return client
 }
 
 // newConnector makes a client whose connections come from connect. As with rueidis, a client for one server is
