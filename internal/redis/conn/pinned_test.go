@@ -43,7 +43,7 @@ func newGuard(t *testing.T, address string, change func(*Options)) *Pinned {
 func link(t *testing.T, g *Pinned) {
 	t.Helper()
 	option := g.TrackingOption()
-	conn, err := option.DialCtxFn(t.Context(), "", nil, nil)
+	conn, err := option.DialCtxFn(t.Context(), "", new(net.Dialer), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -411,7 +411,7 @@ func TestALinkIsGivenNoConnectionWithAnswersToCome(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if conn, err := g.TrackingOption().DialCtxFn(ctx, "", nil, nil); err == nil {
+	if conn, err := g.TrackingOption().DialCtxFn(ctx, "", new(net.Dialer), nil); err == nil {
 		_ = conn.Close()
 		t.Error("a connection to a frozen server")
 	} else if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, os.ErrDeadlineExceeded) { // a late dial

@@ -5,8 +5,6 @@ import (
 	"sync"
 
 	"github.com/redis/rueidis"
-
-	"github.com/go-nearcache/nearcache/internal/redis/dial"
 )
 
 // A term is the period in which a Pinned has no proof that its server was demoted or replaced. Running calls and
@@ -47,8 +45,7 @@ func (p *Pinned) subscriptionsOf(t *term) *connSet {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.subscriptions == nil && t.ended.Err() == nil {
-		// connect cannot fail, because New has accepted the same options.
-		t.subscriptions, _ = p.connect(func(ctx context.Context) (*dial.Conn, error) { return p.dial(ctx, p.current.Load()) })
+		t.subscriptions, _ = p.connect(p.current.Load) // cannot fail: New has accepted the same options
 	}
 	return t.subscriptions
 }

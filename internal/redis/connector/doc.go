@@ -21,7 +21,5 @@
 // # Upgrading rueidis
 //
 // rueidis has no API for most of this, so the library relies on behavior that rueidis does not promise. README.md in
-// this folder lists each assumption, what breaks without it, and its test. This command runs those tests:
-//
-//	make test-versions ONLY=newest MODULES=.
+// this folder lists each assumption, what breaks without it, and its test. It also gives the command that runs them.
 package connector

@@ -2,7 +2,6 @@ package dial
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -61,9 +60,7 @@ func ReportRunID(redis rueidis.ClientOption, reached func(run string)) rueidis.C
 
 // Identifying returns an option that dials only the first address. It passes each connection and its ID to reached.
 func Identifying(redis rueidis.ClientOption, reached func(*Conn, error)) rueidis.ClientOption {
-	option := redis
-	option.DialFn = nil
-	option.DialCtxFn = func(ctx context.Context, _ string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
+	return Wrap(redis, func(ctx context.Context, _ rueidis.ClientOption) (net.Conn, error) {
 		c, err := ConnectAndIdentify(ctx, &redis)
 		if c != nil && err != nil && !IsRefusal(err) {
 			_ = c.Close()
@@ -74,8 +71,7 @@ func Identifying(redis rueidis.ClientOption, reached func(*Conn, error)) rueidis
 			return nil, err
 		}
 		return c, nil // after a refusal, the tracker's own handshake reports the same error
-	}
-	return option
+	})
 }
 
 // errCredentials means that the server was not identified, because AuthCredentialsFn failed.
