@@ -108,14 +108,15 @@ func (c *Connector) closedGate(b *Backlog, slot uint16) *gate {
 
 // provokeReply sends PINGs, because the callers of the queued commands may all have left, so that record would see no
 // reply. If all PINGs fail, the gate opens too, and the waiting calls make their own attempts.
+// The PINGs skip enterShared, so that a lone caller stays on the connection that holds its timed-out writes.
 func (c *Connector) provokeReply(b *Backlog, g *gate, slot uint16) {
 	var pinging sync.WaitGroup
 	for range c.queues.pings() {
-		ping := c.B().Ping().Build().SetSlot("any key") // without a key, it would always take the first connection
+		ping := c.B().Ping().Build().ToPipe().SetSlot("any key") // without a key, it would take the first connection
 		if slot < noKey {
 			ping = InSlot(ping, slot) // the slot leads to the cluster's node
 		}
-		pinging.Go(func() { b.record(c.Do(context.Background(), ping)) })
+		pinging.Go(func() { b.record(c.doShared(context.Background(), ping)) })
 	}
 	pinging.Wait()
 	if b.gate.Load() == g {

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/routetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
 const passing = ringSize * 3 / 4 // the calls that a Backlog lets into one queue
@@ -196,6 +198,35 @@ func TestLoneCallerKeepsItsDeadlineOnASilentServer(t *testing.T) {
 				time.AfterFunc(time.Minute, func() { route.Freeze(memory.None) })
 				for range 2 * defaultRingSize {
 					_ = routetest.Within(t, 5*time.Millisecond, func(ctx context.Context) error { return write(ctx, client, "k", "v") })
+				}
+			})
+		})
+	}
+}
+
+// The gate's PINGs must not make a lone caller change its connection, on which its timed-out writes still wait.
+func TestLoneWriterKeepsItsOrderWhenTheGateOpens(t *testing.T) {
+	for _, name := range []string{"command", "pipeline"} {
+		write := writes[name]
+		t.Run(name, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
+				t.Cleanup(func() { time.Sleep(time.Minute) })
+				server := memory.New()
+				t.Cleanup(server.Close)
+				first, others := server.NewRoute(), server.NewRoute()
+				client := openFour(t, first, others)
+				first.Freeze(memory.All)
+				time.AfterFunc(10*time.Second, func() { first.Freeze(memory.None) })
+				var last string
+				for n, acknowledged := 0, false; !acknowledged; n++ {
+					last = strconv.Itoa(n)
+					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
+					acknowledged = write(ctx, client, "k", last) == nil
+					cancel()
+				}
+				time.Sleep(time.Minute)
+				if got, err := client.Do(t.Context(), client.B().Get().Key("k").Build()).ToString(); got != last {
+					t.Errorf("write %s was acknowledged last, but Redis holds %q (%v)", last, got, err)
 				}
 			})
 		})
