@@ -1,6 +1,7 @@
 package connector
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/redis/rueidis"
@@ -39,19 +40,25 @@ func (c *Connector) detach(lent *background.Loan, tried, ordered bool, send send
 			c.connecting.Add(1)
 		}
 		defer c.connecting.Add(-1)
-		call.ctx.purpose = openShared
-		results = call.attempt(send)
-		for unconnected(results) && !c.isClosed() { // rueidis has returned the error of another caller's refused dial
-			results = call.attempt(send)
-		}
+		results = c.dialAndSend(call.ctx, send)
 	}()
 	return call
 }
 
-// attempt sends commands that no earlier attempt has sent.
-func (call detachedCall) attempt(send sender) []rueidis.RedisResult {
-	call.ctx.sending.Store(false)
-	return send(call.ctx)
+// dialAndSend sends commands that no earlier attempt has sent, and lets rueidis dial. It returns nil if the caller's
+// context has ended during an attempt, because that caller is waiting for the attempt, and must not wait for a dial.
+func (c *Connector) dialAndSend(ctx *callContext, send sender) []rueidis.RedisResult {
+	ctx.purpose = openShared
+	for {
+		wasSending := ctx.sending.Swap(false)
+		if wasSending && ctx.Context.Err() != nil {
+			return nil
+		}
+		results := send(ctx)
+		if !unconnected(results) || c.isClosed() { // otherwise rueidis has returned another caller's refused dial
+			return results
+		}
+	}
 }
 
 // wait returns the n results of the call, or fails them if ctx ends before they arrive. If rueidis has panicked, as it
@@ -79,7 +86,7 @@ func (call detachedCall) wait(ctx context.Context, n int) []rueidis.RedisResult 
 		panic(o.panicked)
 	}
 	if unconnected(o.results) {
-		return FailAll(rueidis.ErrClosing, n)
+		return FailAll(cmp.Or(ctx.Err(), rueidis.ErrClosing), n)
 	}
 	return o.results
 }

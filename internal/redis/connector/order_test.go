@@ -7,10 +7,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/testenv/routetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
@@ -149,6 +151,31 @@ func TestDetachedWriteLeavesDuringADial(t *testing.T) {
 			t.Errorf("%d dials and %d writes, want 2 and 1", dialed, sent)
 		}
 		testutil.Check(t, routetest.Within(t, time.Second, write))
+	})
+}
+
+// rueidis calls Err after a refused dial too. A caller whose context ends just then waits for that attempt only.
+func TestWriteThatEndsBetweenTwoAttemptsWaitsForNoDial(t *testing.T) {
+	routetest.Virtual(t, func(t *testing.T, route *memory.Route) {
+		client := openFour(t, route, route)
+		err := routetest.Within(t, hasty, func(caller context.Context) error {
+			send := func(ctx context.Context) []rueidis.RedisResult {
+				if purposeOf(ctx) == openShared {
+					time.Sleep(time.Second) // the dial
+					return FailAll(ctx.Err(), 1)
+				}
+				_ = ctx.Err()
+				<-caller.Done()
+				synctest.Wait()
+				return FailAll(errUnconnected, 1)
+			}
+			lent := background.Lend(caller)
+			defer lent.End()
+			return client.(*Connector).detach(lent, false /* tried */, true /* ordered */, send).wait(caller, 1)[0].Error()
+		})
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("the write returned %v", err)
+		}
 	})
 }
 
