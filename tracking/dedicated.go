@@ -82,8 +82,7 @@ func (c *dedicatedConn) connect(
 				renewed, _ := redis.AuthCredentialsFn(about) // dial.ShareCredentials logs and retries a failure
 				return renewed
 			}
-			// Hide the expiry from rueidis. It never renews the credentials of a dedicated connection, and treats the
-			// connection as expired if the renewal is already due. Type renewal does the renewing.
+			// Hide the expiry from rueidis, which ignores the reply to its own AUTH. Type renewal does the renewing.
 			credentials.RefreshAfter = time.Time{}
 			return credentials, err
 		}

@@ -164,7 +164,7 @@ func (p *Pinned) endTerm() (ended *term) {
 
 // retire stops new calls on a connSet, and closes its connections in the background once they are idle.
 func (p *Pinned) retire(conns *connSet, t *term) {
-	conns.retire()
+	conns.isRetired.Store(true)
 	p.retired.Go(func() { conns.drain(t, p.options.Timeout) })
 }
 

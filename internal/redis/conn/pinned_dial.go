@@ -128,7 +128,7 @@ func (p *Pinned) admit(c *dial.Conn, conns *connSet) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ignoreRunIDs {
-		c.ForgetRunID()
+		c.Server.Run = ""
 	}
 	switch {
 	case conns.isRetired.Load():

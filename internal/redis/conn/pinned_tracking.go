@@ -21,7 +21,7 @@ func (p *Pinned) onTrackingDial(c *dial.Conn, err error) {
 		return
 	}
 	if p.ignoreRunIDs {
-		c.ForgetRunID()
+		c.Server.Run = ""
 	}
 	p.dialed = c.Server
 	p.avoidUnsafeRole(c.Server)

@@ -15,7 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
 )
 
-// DoMulti sends commands in one round trip. Commands refused with READONLY are retried together with all reads, except
+// DoMulti sends commands in one round trip. Commands refused with READONLY are retried with all read-only ones, except
 // in the cases that Client lists. The reads may depend on the refused writes, and a demoted server may be empty until
 // it has resynchronized. A pipeline with MULTI is retried only if it is exactly one transaction, and then as a whole.
 func (c *Client) DoMulti(ctx context.Context, commands ...rueidis.Completed) (results []rueidis.RedisResult) {

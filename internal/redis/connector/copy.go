@@ -11,7 +11,7 @@ import (
 // Flags are the properties of a rueidis command beside its arguments and its slot.
 type Flags uint8
 
-// The flags. rueidis cannot build a command that is both Blocking and ReadOnly, so Blocking wins.
+// The flags. Rebuild cannot make a command both Blocking and ReadOnly, as XREAD BLOCK is, so Blocking wins.
 const (
 	Blocking Flags = 1 << iota // the command's round trip gets an exclusive connection
 	ReadOnly

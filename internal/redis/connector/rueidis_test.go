@@ -19,7 +19,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
-// These tests check assumptions of the package comment on rueidis alone, so a failure names what has changed.
+// These tests check assumptions of README.md on rueidis alone, so a failure names what has changed.
 
 func openPlain(t *testing.T, option rueidis.ClientOption) rueidis.Client {
 	t.Helper()

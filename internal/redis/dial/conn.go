@@ -32,9 +32,6 @@ func (c *Conn) NetConn() net.Conn { return belowTLS(c.Conn) }
 // OnClose registers a function that the first Close calls. Call it before the connection is used.
 func (c *Conn) OnClose(do func()) { c.closed = sync.OnceFunc(do) }
 
-// ForgetRunID discards a run ID that means nothing, such as one that a proxy has invented.
-func (c *Conn) ForgetRunID() { c.Server.Run = "" }
-
 func belowTLS(c net.Conn) net.Conn {
 	if secure, ok := c.(interface{ NetConn() net.Conn }); ok {
 		return secure.NetConn()

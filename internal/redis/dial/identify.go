@@ -99,7 +99,7 @@ func ConnectAndIdentify(ctx context.Context, option *rueidis.ClientOption) (*Con
 }
 
 // IsRefusal reports whether ConnectAndIdentify failed with an error reply or for lack of credentials, and not with a
-// network error. The connection then has no outstanding reply, and can still be used.
+// network error. The connection then has no outstanding reply, and can be used unless the server has closed it.
 func IsRefusal(err error) bool {
 	_, isReply := secret.AsType[reply.HandshakeError](err)
 	return isReply || errors.Is(err, errCredentials)

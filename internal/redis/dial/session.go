@@ -194,7 +194,7 @@ type sessionConn struct {
 
 func (c *sessionConn) RemoteAddr() net.Addr { return c.session }
 
-// Read watches for rejected credentials, which rueidis does not report to AuthCredentialsFn.
+// Read watches for rejected credentials, which rueidis does not report. It sees only the first reply of each read.
 func (c *sessionConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 && b[0] == '-' {
