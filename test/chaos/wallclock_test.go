@@ -20,7 +20,7 @@ var inWallTime = map[string]string{
 	"valuecodec/foreign.go":    "UnmarshalJSON Parse Format",
 	"heapsize/zone.go":         "In Zone",  // the offset of a zone in a user's value
 	"l2/tombstones.go":         "Unix",     // notes of tagged keys, which outlive their items by an hour for clock skew
-	"conn/ask.go":              "Unix",     // a constant in the past
+	"dial/ask.go":              "Unix",     // a constant in the past
 	"localcache/instant.go":    "UnixNano", // picks the base of Instants once
 }
 
