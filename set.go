@@ -19,9 +19,9 @@ import (
 //
 // If ctx ends first, the write continues and may arrive after a later one. A cache with Config.Load, LoadMany or
 // LoadPerCall then deletes the key. In any other cache the late value stays, so this node's later writes of the key
-// succeed only after it has arrived, or its connection has closed. Unlike go-redis and rueidis, Set sends the write even
-// if ctx has already ended. Where the order among nodes matters, check ctx.Err first, or pass context.WithoutCancel.
-// With Config.Store and Redis, a Set whose ctx has already ended neither writes nor invalidates.
+// succeed only after it has arrived, or its connection has closed. Unlike go-redis and rueidis, Set sends the write
+// even if ctx has already ended. Where the order among nodes matters, check ctx.Err first, or pass
+// context.WithoutCancel. With Config.Store and Redis, a Set whose ctx has already ended neither writes nor invalidates.
 //
 // While Config.Store runs, the key holds a lease, so no load of the old item is stored. Readers on all nodes that miss
 // L1 wait for the write. Without Config.SourceLag, a reader calls the loader after half the time to its deadline.
