@@ -7,7 +7,7 @@ import (
 )
 
 // A KeyTracking is a tracking connection in per-key mode, without BCAST. A read on it registers its keys: the server
-// pushes the next change of each. Package tracking implements it, and package send uses it, on any goroutine.
+// pushes the next change of each. Package tracking implements it for package send. It is safe for concurrent use.
 type KeyTracking interface {
 	// Read sends reads in one round trip. It fails at once if the connection is down, or has too many unanswered reads.
 	Read(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult

@@ -46,7 +46,7 @@ func (c *Connector) detach(lent *background.Loan, tried, ordered bool, send send
 }
 
 // dialAndSend sends commands that no earlier attempt has sent, and lets rueidis dial. It returns nil if the caller's
-// context has ended during an attempt, because that caller is waiting for the attempt, and must not wait for a dial.
+// context has ended during an earlier attempt. That caller may be waiting for the result, and must not wait for a dial.
 func (c *Connector) dialAndSend(ctx *callContext, send sender) []rueidis.RedisResult {
 	ctx.purpose = openShared
 	for {
@@ -55,7 +55,8 @@ func (c *Connector) dialAndSend(ctx *callContext, send sender) []rueidis.RedisRe
 			return nil
 		}
 		results := send(ctx)
-		if !unconnected(results) || c.isClosed() { // otherwise rueidis has returned another caller's refused dial
+		refusedForAnother := unconnected(results) // rueidis has returned the error of another caller's refused dial
+		if !refusedForAnother || c.isClosed() {
 			return results
 		}
 	}
