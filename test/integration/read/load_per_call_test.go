@@ -387,3 +387,30 @@ func TestLoadPerCallRefusesWhatCannotWork(t *testing.T) {
 		}
 	})
 }
+
+// A read without a loader asks Redis for one key of a page, just before the page does.
+func TestReadWithoutALoaderDoesNotSplitABatch(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		cache := NewCache(t, Open(t, OptionsFor(server)), perCall)
+		server.SetLatency(time.Millisecond)
+		keys := Numbered("", 20)
+		without := Reading(t.Context(), cache, keys[3])
+		time.Sleep(time.Millisecond / 2)
+
+		var queries [][]string
+		page, err := cache.GetManyFunc(t.Context(), keys, func(_ context.Context, keys []string) (map[string]string, error) {
+			queries = append(queries, keys)
+			time.Sleep(600 * time.Millisecond)
+			rows := make(map[string]string)
+			for _, key := range keys {
+				rows[key] = "row"
+			}
+			return rows, nil
+		})
+		<-without
+		if err != nil || len(page) != len(keys) || len(queries) != 1 {
+			t.Errorf("got %d rows and the error %v from the queries %v, want all rows from one", len(page), err, queries)
+		}
+	})
+}
