@@ -414,3 +414,40 @@ func TestReadWithoutALoaderDoesNotSplitABatch(t *testing.T) {
 		}
 	})
 }
+
+// The loaders of two items each look at the other item.
+func TestLoadersThatLookAtEachOtherNeedNoLoad(t *testing.T) {
+	for name, c := range map[string]struct {
+		options  []nearcache.ReadOption
+		twoNodes bool
+		want     error // of at least one read
+	}{
+		"one node":  {want: nearcache.ErrLoadCycle},
+		"two nodes": {twoNodes: true, want: context.DeadlineExceeded},
+		"NoLoad":    {twoNodes: true, options: []nearcache.ReadOption{nearcache.NoLoad()}},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server := StartMemory(t)
+			first := NewCache(t, Open(t, OptionsFor(server)), perCall)
+			second := first
+			if c.twoNodes {
+				second = NewCache(t, Open(t, OptionsFor(server)), perCall)
+			}
+			read := func(cache *nearcache.Cache[string], key, other string) error {
+				_, err := cache.GetFunc(t.Context(), key, func(ctx context.Context, _ string) (string, error) {
+					time.Sleep(time.Second)
+					if _, err := cache.Get(ctx, other, c.options...); !errors.Is(err, nearcache.ErrNotCached) {
+						return "row", err
+					}
+					return "row", nil
+				})
+				return err
+			}
+			ofSecond := make(chan error)
+			go func() { ofSecond <- read(second, "b", "a") }()
+			if err := errors.Join(read(first, "a", "b"), <-ofSecond); !errors.Is(err, c.want) {
+				t.Errorf("got %v, want %v", err, c.want)
+			}
+		})
+	}
+}
