@@ -10,8 +10,8 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/errs"
@@ -133,7 +133,7 @@ type cacheCore interface {
 	// read continues after look. It needs the key only if the lookup does not satisfy the read.
 	read(
 		ctx context.Context, key any, l lookup, o readthrough.Options,
-	) (*result, nearcache.Source, *inflight.Staleness, error)
+	) (*result, nearcache.Source, *loadcall.Staleness, error)
 
 	explain(key any, hash uint64) Explanation
 	stats() Stats
@@ -152,9 +152,9 @@ type cache struct {
 	node       *node.Node
 	lifetime   *node.Lifetime
 	shard      *localcache.Shard
-	limiter    inflight.Limiter // grants the turns, and identifies this cache in cycle detection
+	limiter    loadcall.Limiter // grants the turns, and identifies this cache in cycle detection
 	contexts   reqctx.Keys
-	demand     inflight.ReaderCounts
+	demand     loadcall.ReaderCounts
 	keySizes   heapsize.Sizer
 	valueSizes heapsize.Sizer
 	watch      *readonly.Watch[localcache.Key] // detects readers that modify a shared value; nil outside nearcachetest
@@ -187,7 +187,7 @@ func open(client *nearcache.Client, config erasedConfig) (cacheCore, error) {
 
 func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 	config.Timeout = cmp.Or(config.Timeout, nearcache.DefaultLoadTimeout)
-	config.MaxOrphanedLoads = cmp.Or(config.MaxOrphanedLoads, inflight.DefaultMaxOrphans)
+	config.MaxOrphanedLoads = cmp.Or(config.MaxOrphanedLoads, loadcall.DefaultMaxOrphans)
 	if err := config.validate(); err != nil {
 		return err
 	}

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
@@ -59,7 +59,7 @@ type reader struct {
 // computation, unless it has Fresh or BypassL1. Any other read begins a pass. o are the read's own options, without
 // inherited options.
 func (c *cache) newReader(ctx context.Context, key anyKey, q readthrough.Query, o readthrough.Options) reader {
-	r, call := reader{Query: q, notBefore: q.NotBefore}, inflight.CallOf(ctx)
+	r, call := reader{Query: q, notBefore: q.NotBefore}, loadcall.CallOf(ctx)
 	bounded := o.Flags&readthrough.Bounded != 0
 	// Fresh and BypassL1 must see writes made after the outermost read began, so they may not reuse its computations.
 	fresh := o.Flags&readthrough.BypassL1 != 0 || bounded && (o.Staleness < 0 || q.NotBefore == localcache.Never)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/dropin"
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/extension"
@@ -26,14 +26,14 @@ func (r Recording) Add(parts []string) { r.recording.Add(parts) }
 func (r Recording) End(failed bool) { r.recording.End(failed) }
 
 // Unrecorded returns a context whose commands do not count as part of the Compute function or loader that ctx is from.
-func Unrecorded(ctx context.Context) context.Context { return inflight.Outside(ctx) }
+func Unrecorded(ctx context.Context) context.Context { return loadcall.Outside(ctx) }
 
 // InCall reports whether a context belongs to a running Compute function or loader.
-func InCall(ctx context.Context) bool { return inflight.CallOf(ctx) != nil }
+func InCall(ctx context.Context) bool { return loadcall.CallOf(ctx) != nil }
 
 // RecordUncached records that the context's Compute function has sent a command that L1 does not cache. The derived
 // value is then not cached either. Outside a Compute function, RecordUncached does nothing.
-func RecordUncached(ctx context.Context) { inflight.InputsOf(ctx).Refuse("", dropin.Uncached) }
+func RecordUncached(ctx context.Context) { loadcall.InputsOf(ctx).Refuse("", dropin.Uncached) }
 
 // WithBound returns a context whose reads of derived values have the given staleness bound. 0 means that those reads
 // see every earlier write.

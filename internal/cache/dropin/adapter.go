@@ -8,7 +8,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -48,7 +48,7 @@ func (c *Cache) LookupValue(ctx context.Context, parts []string, q *Query) (valu
 func (c *Cache) HitValue(ctx context.Context, key string) any { return c.hitOfGet(ctx, key, forever) }
 
 func (c *Cache) hitOfGet(ctx context.Context, key string, confirmed localcache.Instant) any {
-	if inflight.CallOf(ctx) == nil {
+	if loadcall.CallOf(ctx) == nil {
 		if reply := c.hit([]string{"get", key}, 1, confirmed); reply != nil {
 			return reply.value
 		}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -16,7 +16,7 @@ import (
 type Query struct {
 	readpolicy.Query
 	Inputs       *deps.Set      // the inputs of the derived value that makes the call, or nil
-	acceptsStale *inflight.Call // that derived value's Compute call, if ServeStale may answer it
+	acceptsStale *loadcall.Call // that derived value's Compute call, if ServeStale may answer it
 
 	ServerCheck *ServerCheck // nil for rueidis, which uses the node's own connections
 	checked     checkResult  // the result of the server check that this call has waited for
@@ -36,7 +36,7 @@ const (
 // store.
 func (c *Cache) Query(ctx context.Context, bound time.Duration) Query {
 	now := localcache.Now()
-	call := inflight.CallOf(ctx)
+	call := loadcall.CallOf(ctx)
 	switch {
 	case call != nil && call.Inputs != nil:
 		return c.recordedQuery(now, bound, call)
@@ -51,7 +51,7 @@ func (c *Cache) Query(ctx context.Context, bound time.Duration) Query {
 // recordedQuery is Query inside the Compute of a derived value. The query always counts as having its own staleness
 // bound, because readers with a tighter bound may share the derived value. ServeStale still applies where it would for
 // a direct read. A Redis reply has no flag for staleness, so the lookup reports it to the Compute through acceptsStale.
-func (c *Cache) recordedQuery(now localcache.Instant, bound time.Duration, call *inflight.Call) Query {
+func (c *Cache) recordedQuery(now localcache.Instant, bound time.Duration, call *loadcall.Call) Query {
 	q := Query{Inputs: call.Inputs}
 	if bound < 0 {
 		bound = c.staleness

@@ -6,6 +6,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -62,7 +63,7 @@ func (w *Watch[R]) Stop() {
 
 // A Load is the exclusive right to load one key in this process.
 type Load[R any] struct {
-	Claim
+	loadcall.Claim
 	Span   trace.SpanContext // the trace span of the read that claimed the load
 	Done   chan struct{}     // closed by Release
 	Result R                 // the owner completes it before Release

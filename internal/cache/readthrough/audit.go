@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
@@ -26,9 +26,9 @@ func (p *Pipeline) FromSource(
 	ctx context.Context, origin reqctx.Origin, key string, own OwnLoader,
 ) (erased.Value, error) {
 	pl := p.newPlan(&noStoreStrategy)
-	pl.asksRedis, pl.priority, pl.origin = false, inflight.Background, origin
+	pl.asksRedis, pl.priority, pl.origin = false, loadcall.Background, origin
 	pl.load, pl.loadMany = p.loaders(own, false)
-	o := p.outcomeOf(inflight.Outside(ctx), pl, key)
+	o := p.outcomeOf(loadcall.Outside(ctx), pl, key)
 	if o.stale != nil {
 		o.err = p.staleInput(o.stale)
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
@@ -24,7 +24,7 @@ func (e *executor) mayConcernOneKey(err error, readAbsentItem bool) bool {
 
 // loadHalves calls LoadMany again for each half of the keys, to find out which key a not-found error belongs to. The
 // halving repeats until that error comes from a call with one key.
-func (e *executor) loadHalves(ctx context.Context, call *inflight.Call, keys []string) map[string]loaded {
+func (e *executor) loadHalves(ctx context.Context, call *loadcall.Call, keys []string) map[string]loaded {
 	byKey := make(map[string]loaded, len(keys))
 	for half := range slices.Chunk(keys, max((len(keys)+1)/2, 1)) {
 		var results []loaded

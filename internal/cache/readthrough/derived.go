@@ -5,7 +5,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -30,7 +30,7 @@ func (p *Pipeline) addInput(set *deps.Set, key string, notBefore localcache.Inst
 // recordHit records a hit as an input of a derived value. An invalidation between the hit and this call would not reach
 // the derived value. So recordHit adds the key, and then checks that L1 still holds the same record.
 func (p *Pipeline) recordHit(ctx context.Context, l Lookup, q Query) {
-	set := inflight.InputsOf(ctx)
+	set := loadcall.InputsOf(ctx)
 	full := p.addInput(set, l.Key, q.NotBefore)
 	switch held, info, _ := p.View.PeekValue(l.Hash); {
 	case held != l.Found:

@@ -7,7 +7,7 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -22,7 +22,7 @@ func (p *Pipeline) Extend(ctx context.Context, _ reqctx.Origin, keys []string, _
 	batch := lists.Map(keys, func(key string) keyRead { return keyRead{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}} })
 	pl := p.newPlan(&noStoreStrategy)
 	pl.batch = len(keys) > 1
-	p.runBatch(inflight.Outside(ctx), &pl, trace.SpanContextFromContext(ctx), batch)
+	p.runBatch(loadcall.Outside(ctx), &pl, trace.SpanContextFromContext(ctx), batch)
 	if ctx.Err() != nil { // the flights may still be running, so their outcomes must not be read
 		return make([]time.Duration, len(keys))
 	}

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -124,7 +124,7 @@ func (r *read) mayHedgeShort(now localcache.Instant) bool {
 
 // takeShortHedge takes the right to make a short hedge beside the lease that a key's flight waits for, if one is due.
 func (r *read) takeShortHedge(key localcache.Key, p progress, now localcache.Instant) (_ shortHedge, taken bool) {
-	timeout := max(r.plan.schedule.deadline.Sub(r.plan.Began), inflight.MinPatience)
+	timeout := max(r.plan.schedule.deadline.Sub(r.plan.Began), loadcall.MinPatience)
 	h := shortHedge{limit: timeout / 2, lease: r.lateLeases.of(key, p, r.LeaseTTL())}
 	if l2.IsWriteMarker(p.lease) {
 		return h, r.lateLeases.takeBesideWrite(h, now)

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
@@ -65,6 +65,6 @@ func (e *executor) endIfTooLate(f *flight) (ended bool) {
 // result, or if the load would only restart a load that was cancelled.
 func (e *executor) needsReader(f *flight) bool {
 	awaited := f.awaitedResult()
-	restarts := awaited != nil && awaited.discarded && e.plan.priority != inflight.Background
+	restarts := awaited != nil && awaited.discarded && e.plan.priority != loadcall.Background
 	return restarts || f.reply.State == l2.Unavailable
 }

@@ -1,34 +1,19 @@
-package inflight
+package loadcall
 
 import (
 	"context"
 	"errors"
 	"testing"
 
-	"go.opentelemetry.io/otel/trace"
-
 	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/localcache"
 )
-
-// twoKeys returns the hashes of two different keys.
-func twoKeys(t *testing.T) (a, b localcache.Key) {
-	t.Helper()
-	local, err := localcache.New(localcache.Options{MaxBytes: 1 << 20})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer local.Close()
-	view := localcache.NewView[string](local, "test")
-	return view.Key("a"), view.Key("b")
-}
 
 // A loader is a running loader call, with the flight that waits for it.
 type loader struct {
 	ctx    context.Context
 	call   *Call
 	load   *Claim
-	flight Flight
+	flight Waiter
 }
 
 func startLoader(t *testing.T) *loader {
@@ -43,25 +28,6 @@ func startLoader(t *testing.T) *loader {
 }
 
 func isCycle(ctx context.Context) bool { return errors.Is(context.Cause(ctx), errs.ErrLoadCycle) }
-
-func TestOneLoadPerKey(t *testing.T) {
-	a, b := twoKeys(t)
-	var loads Loads[int]
-	first, _ := loads.Claim(a, trace.SpanContext{}, 0)
-	if running, claimed := loads.Claim(a, trace.SpanContext{}, 0); claimed || running != first {
-		t.Error("a key was claimed twice")
-	}
-	if _, claimed := loads.Claim(b, trace.SpanContext{}, 0); !claimed {
-		t.Error("a claim blocks another key")
-	}
-	loads.Release(first)
-	second, claimed := loads.Claim(a, trace.SpanContext{}, 0)
-	loads.Release(first)
-	loads.Release(nil)
-	if !claimed || loads.Running(a) != second || !closed(first.Done) || closed(second.Done) {
-		t.Error("Release must end its own claim and no other")
-	}
-}
 
 func TestEnterRejectsAKeyThatAnOuterLoaderIsLoading(t *testing.T) {
 	var users, orders Limiter
@@ -98,7 +64,7 @@ func TestOnlyTheWaitThatClosesACycleFails(t *testing.T) {
 
 func TestAWaitFailsWhenItsFlightLaterDependsOnTheLoader(t *testing.T) {
 	l := startLoader(t)
-	var flight, unrelated Flight
+	var flight, unrelated Waiter
 	wait, _ := flight.Watch(l.ctx)
 	other, _ := unrelated.Watch(l.ctx)
 	flight.BlockOn(l.load)

@@ -1,4 +1,4 @@
-package inflight
+package loadcall
 
 import (
 	"context"
@@ -158,6 +158,9 @@ func (rc *ReaderCounts) Deserted(key localcache.Key) <-chan struct{} {
 	return counts.deserted
 }
 
+// keptKeys is the largest batch after which an idle map is kept.
+const keptKeys = 128
+
 // change applies a change to the counts of each key. A loader call becomes an orphan when its keys lose their last
 // reader, and stops being an orphan when a reader arrives.
 func (rc *ReaderCounts) change(keys []localcache.Key, apply func(*keyCounts)) {
@@ -180,7 +183,7 @@ func (rc *ReaderCounts) change(keys []localcache.Key, apply func(*keyCounts)) {
 		rc.closeIfIdle(key, counts)
 	}
 	rc.enforceLimit()
-	if len(rc.byKey) == 0 && len(keys) > keptFlights {
+	if len(rc.byKey) == 0 && len(keys) > keptKeys {
 		rc.byKey = nil // frees the memory of a large batch, because a Go map does not shrink
 	}
 }

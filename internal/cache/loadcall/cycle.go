@@ -1,4 +1,4 @@
-package inflight
+package loadcall
 
 import (
 	"context"
@@ -26,6 +26,11 @@ var waitGraph sync.Mutex
 // A Claim represents a load in the graph that detects deadlocks between loaders.
 type Claim struct {
 	call *Call // nil until the loader is called; guarded by waitGraph; an ended call points only to its outer calls
+}
+
+// A Waiter represents a flight in that graph.
+type Waiter struct {
+	blocker atomic.Pointer[Claim] // the load that the flight waits for; BlockOn sets it, and Unblock clears it
 }
 
 // A wait is a read inside a loader that waits for a flight.
@@ -68,7 +73,7 @@ func (l *Claim) visit(seen map[*Call]bool, do func(*Call, *wait)) {
 
 // Watch records that a loader's read waits for the flight, until release is called. Outside a loader it does nothing.
 // The returned context ends with an ErrLoadCycle if the flight waits for that same loader, already or later.
-func (f *Flight) Watch(ctx context.Context) (_ context.Context, release func()) {
+func (f *Waiter) Watch(ctx context.Context) (_ context.Context, release func()) {
 	call := CallOf(ctx)
 	if call == nil {
 		return ctx, func() {}
@@ -93,7 +98,7 @@ func (f *Flight) Watch(ctx context.Context) (_ context.Context, release func()) 
 
 // BlockOn records that the flight waits for a load. If that load's loader waits for the flight too, directly or through
 // other loaders, its read fails with an ErrLoadCycle.
-func (f *Flight) BlockOn(load *Claim) {
+func (f *Waiter) BlockOn(load *Claim) {
 	waitGraph.Lock()
 	defer waitGraph.Unlock()
 	f.blocker.Store(load)
@@ -106,4 +111,4 @@ func (f *Flight) BlockOn(load *Claim) {
 
 // Unblock undoes BlockOn for a flight that has ended, so that the flight does not keep the load alive. It takes no
 // lock, because every flight calls it, and removing a wait cannot close a cycle.
-func (f *Flight) Unblock() { f.blocker.Store(nil) }
+func (f *Waiter) Unblock() { f.blocker.Store(nil) }

@@ -1,4 +1,4 @@
-package inflight
+package loadcall
 
 import (
 	"math/rand/v2"
