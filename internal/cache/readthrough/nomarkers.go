@@ -7,7 +7,7 @@ import (
 	"errors"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/cache/predict"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -114,7 +114,7 @@ func (e *executor) sendUnmarked(ctx context.Context, attempts []*attempt, send f
 		default:
 			e.cacheL1Only(a)
 		}
-		e.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.NoInvalidations)
+		e.Node.MissPredictor.ExcludeFromStats(a.Key, predict.NoInvalidations)
 		e.noteUnstored(a.Key, s.Err)
 	}
 	e.undoStores(ctx, outdated)
@@ -130,7 +130,7 @@ func (e *executor) unmarkedStore(a *attempt) l2.Replacement {
 	if !a.outcome.absent {
 		s.Data, s.TTL = e.remoteForm(a, &l2.Reply{State: l2.Missing})
 	}
-	e.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.RefreshInvalidations)
+	e.Node.MissPredictor.ExcludeFromStats(a.Key, predict.RefreshInvalidations)
 	return s
 }
 

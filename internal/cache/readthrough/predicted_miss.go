@@ -14,7 +14,7 @@ type skippedFetch uint8
 const (
 	notSkipped skippedFetch = iota
 
-	// predictedMiss means that the key was probably just deleted: see inflight.MissPredictor. The round trip that takes
+	// predictedMiss means that the key was probably just deleted: see predict.MissPredictor. The round trip that takes
 	// the lease reads the key too, in case the prediction is wrong.
 	predictedMiss
 

@@ -7,8 +7,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/node"
+	"github.com/go-nearcache/nearcache/internal/cache/predict"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -30,7 +30,7 @@ func (e *executor) lockRefreshes(ctx context.Context, attempts []*attempt) []*at
 	wanted := e.beforeLeases(ctx, attempts, e.checkWritable)
 	leases := lists.Map(wanted, func(a *attempt) l2.Lease {
 		key := refreshLockPrefix + a.key
-		e.Node.MissPredictor.ExcludeFromStats(e.View.Key(key), inflight.RefreshLockInvalidations)
+		e.Node.MissPredictor.ExcludeFromStats(e.View.Key(key), predict.RefreshLockInvalidations)
 		return l2.Lease{Key: e.Keys.Full(key), Marker: l2.NewLease("")}
 	})
 	unregistered := e.sendLeases(ctx, wanted, leases) != nil
@@ -201,13 +201,13 @@ func (e *executor) storeRefreshed(ctx context.Context, a *attempt) {
 		return
 	}
 	data, ttl := e.remoteForm(a, &l2.Reply{State: l2.Missing})
-	e.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.RefreshInvalidations)
+	e.Node.MissPredictor.ExcludeFromStats(a.Key, predict.RefreshInvalidations)
 	a.outcome.stored = a.refreshLock.replace(ctx, e.Node.Remote, data, ttl)
 	if a.outcome.stored {
 		e.Node.Invalidate(a.refreshLock.key, localcache.Local)
 		_ = e.Node.Remote.Announce(ctx, []string{a.refreshLock.key}) // a failed announcement is retried in the background
 	} else {
-		e.Node.MissPredictor.ExcludeFromStats(a.Key, inflight.NoInvalidations)
+		e.Node.MissPredictor.ExcludeFromStats(a.Key, predict.NoInvalidations)
 		e.noteUnstored(a.Key, nil)
 	}
 }

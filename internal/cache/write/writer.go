@@ -87,7 +87,7 @@ type Reads interface {
 	Watch(key string) (invalidated <-chan struct{}, release func())
 	WarnOnce(mistake readthrough.Mistake, message string)
 
-	// Storing is called with the value's TTL before each command that writes the key. inflight.MissPredictor then does
+	// Storing is called with the value's TTL before each command that writes the key. predict.MissPredictor then does
 	// not mistake that command's invalidation for a deletion.
 	Storing(key string, ttl time.Duration)
 }

@@ -1,4 +1,4 @@
-package inflight
+package predict
 
 import "github.com/go-nearcache/nearcache/localcache"
 
