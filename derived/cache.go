@@ -152,9 +152,8 @@ type cache struct {
 	node       *node.Node
 	lifetime   *node.Lifetime
 	shard      *localcache.Shard
-	limiter    loadcall.Limiter // grants the turns, and identifies this cache in cycle detection
+	runner     loadcall.Runner
 	contexts   reqctx.Keys
-	demand     loadcall.ReaderCounts
 	keySizes   heapsize.Sizer
 	valueSizes heapsize.Sizer
 	watch      *readonly.Watch[localcache.Key] // detects readers that modify a shared value; nil outside nearcachetest
@@ -207,10 +206,11 @@ func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 	c.lifetime, c.view = n.NewLifetime(config.Name), config.newView(n.Local, config.Name)
 	c.base = c.view.Key("")
 	c.switches.Init(n)
-	advisor := readthrough.Advisor{Logger: n.Logger, Cache: config.Name, Starvation: n.Starvation}
-	c.limiter.Max = config.MaxConcurrentComputations
-	c.demand.Init(config.MaxOrphanedLoads, &c.limiter, advisor)
-	c.contexts.OnScoped = advisor.BecameScoped
+	c.runner.Init(loadcall.Config{
+		Kind: loadcall.Compute, Cache: config.Name, Timeout: config.Timeout,
+		MaxConcurrent: config.MaxConcurrentComputations, MaxOrphans: config.MaxOrphanedLoads,
+		Contexts: &c.contexts, Settings: &n.Settings, Panicked: n.Panicked,
+	})
 	c.watch = readonly.NewWatch[localcache.Key](config.Name, n.OnModified)
 	c.switches.Set(readthrough.Sampled, c.watch != nil)
 	var err error

@@ -835,6 +835,29 @@ func TestQueuedAndStuckLoads(t *testing.T) {
 	}
 }
 
+func TestStuckComputations(t *testing.T) {
+	t.Parallel()
+	n, release := newFleet(t).node("a", nil), make(chan struct{})
+	pages, err := derived.New(n.Client, derived.Config[string, string]{
+		Name: "pages", Timeout: time.Millisecond,
+		Compute: func(context.Context, string) (string, error) {
+			<-release
+			return "v", nil
+		},
+	})
+	check(t, err)
+	if _, err := pages.Get(t.Context(), "k"); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("the reader of the stuck computation: %v", err)
+	}
+	const cache = "nearcache.cache=pages"
+	abandoned, stuck := n.value("nearcache.load.abandoned", cache), n.value("nearcache.load.stuck", cache)
+	if abandoned != 1 || stuck != 1 {
+		t.Errorf("%v computations are abandoned and %v stuck, want 1 of each", abandoned, stuck)
+	}
+	close(release)
+	eventually(t, "the end of the computation", func() bool { return n.value("nearcache.load.stuck", cache) == 0 })
+}
+
 // Three loads hang after their readers have left, which is one more than the limit.
 func TestShedLoads(t *testing.T) {
 	t.Parallel()

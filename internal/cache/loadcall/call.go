@@ -2,7 +2,6 @@ package loadcall
 
 import (
 	"context"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -31,11 +30,8 @@ type Call struct {
 
 	TTLLimits expiry.Limits // from LimitTTL; a derived cache ignores them
 
-	Depth int // how many outer loaders have led to this call through their reads
-
+	runner   *Runner
 	parent   *Call    // the loader whose read caused this call, or nil
-	owner    *Limiter // identifies the cache
-	cache    string
 	keys     []string // the keys that the loader was asked for
 	ended    atomic.Bool
 	stale    atomic.Pointer[Staleness]
@@ -86,27 +82,24 @@ func InputsOf(ctx context.Context) *deps.Set {
 // as a refresh, that a loader's read starts but does not wait for.
 func Outside(ctx context.Context) context.Context { return context.WithValue(ctx, callKey{}, nil) }
 
-// Enter returns the context for a loader call for keys. claims are those keys' loads in the graph that detects
-// deadlocks. The caller must End the call. Enter returns an ErrLoadCycle if ctx comes from a running loader of one of
-// the same keys in the same cache.
-func (l *Limiter) Enter(ctx context.Context, cache string, keys []string, claims []*Claim) (context.Context, *Call, error) {
-	call := &Call{NotBefore: localcache.Now().Add(-readpolicy.Fresh), parent: CallOf(ctx), owner: l, cache: cache, keys: keys}
-	for outer := call.parent; outer != nil; outer = outer.parent {
-		if call.Depth++; outer.owner == l && !outer.ended.Load() && slices.ContainsFunc(keys, func(key string) bool { return slices.Contains(outer.keys, key) }) {
-			return nil, nil, outer.cycle()
-		}
-	}
+// newCall returns a call that has not begun. ctx has the values of the read that needs it.
+func (r *Runner) newCall(ctx context.Context, keys []string) *Call {
+	return &Call{NotBefore: localcache.Now().Add(-readpolicy.Fresh), runner: r, parent: CallOf(ctx), keys: keys}
+}
+
+// begin returns the context that carries the call. The flights that wait for claims now wait for this call.
+func (c *Call) begin(ctx context.Context, claims []*Claim) context.Context {
 	running.calls.Add(1)
 	waitGraph.Lock()
 	defer waitGraph.Unlock()
 	for _, claim := range claims {
-		claim.call = call
+		claim.call = c
 	}
-	return context.WithValue(ctx, callKey{}, call), call, nil
+	return context.WithValue(ctx, callKey{}, c)
 }
 
-// End records that the loader has returned or was abandoned. Later reads with its context count as ordinary reads.
-func (c *Call) End() {
+// end records that the loader has returned or was abandoned. Later reads with its context count as ordinary reads.
+func (c *Call) end() {
 	running.calls.Add(-1)
 	waitGraph.Lock()
 	defer waitGraph.Unlock()
@@ -120,9 +113,6 @@ func (c *Call) Taint(s Staleness) {
 		c.stale.CompareAndSwap(nil, new(s))
 	}
 }
-
-// Tainted returns the first stale value that the loader has read, or nil.
-func (c *Call) Tainted() *Staleness { return c.stale.Load() }
 
 // NoteAbsence records that a loader's own read of a cache has found no item, or has failed. It does nothing if ctx
 // belongs to no loader.

@@ -43,9 +43,27 @@ type wait struct {
 // loads may use its slot. The caller holds waitGraph.
 func (c *Call) setWaits(waits []*wait) {
 	if !c.ended.Load() {
-		c.owner.block(min(len(waits), 1) - min(len(c.waits), 1))
+		c.runner.Slots.block(min(len(waits), 1) - min(len(c.waits), 1))
 	}
 	c.waits = waits
+}
+
+// checkNesting returns an ErrLoadCycle if a running outer call of the same cache has one of this call's keys, or if the
+// calls are nested too deeply.
+func (c *Call) checkNesting() error {
+	depth := 0
+	for outer := c.parent; outer != nil; outer = outer.parent {
+		depth++
+		isOuterKey := func(key string) bool { return slices.Contains(outer.keys, key) }
+		if outer.runner == c.runner && !outer.ended.Load() && slices.ContainsFunc(c.keys, isOuterKey) {
+			return outer.cycle()
+		}
+	}
+	if limit := c.runner.config.maxDepth; limit > 0 && depth > limit {
+		return fmt.Errorf("%w: cache %q: computations are nested more than %d deep: end the recursion",
+			errs.ErrLoadCycle, c.runner.config.Cache, limit)
+	}
+	return nil
 }
 
 func (c *Call) cycle() error {
@@ -53,10 +71,8 @@ func (c *Call) cycle() error {
 	if len(c.keys) > 1 {
 		keys += fmt.Sprintf(" and %d more", len(c.keys)-1)
 	}
-	if c.Inputs != nil {
-		return fmt.Errorf("%w: Compute of %s in the cache %q reads a value that depends on its own result: remove one of these reads", errs.ErrLoadCycle, keys, c.cache)
-	}
-	return fmt.Errorf("%w: the loader of %s in the cache %q reads an item that waits for that loader: read it from the source instead", errs.ErrLoadCycle, keys, c.cache)
+	config := &c.runner.config
+	return fmt.Errorf("%w: %s of %s in the cache %q %s", errs.ErrLoadCycle, config.function, keys, config.Cache, config.cycle)
 }
 
 // visit calls do for each wait of the load's loader, and of all loaders that it waits for. The caller holds waitGraph.

@@ -16,34 +16,38 @@ type loader struct {
 	flight Waiter
 }
 
+func newRunner() *Runner { return &Runner{config: Config{Kind: Loader}} }
+
 func startLoader(t *testing.T) *loader {
 	t.Helper()
 	l := &loader{load: new(Claim)}
-	var err error
-	if l.ctx, l.call, err = new(Limiter).Enter(t.Context(), "test", []string{"k"}, []*Claim{l.load}); err != nil {
-		t.Fatal(err)
-	}
+	l.call = newRunner().newCall(t.Context(), []string{"k"})
+	l.ctx = l.call.begin(t.Context(), []*Claim{l.load})
 	l.flight.BlockOn(l.load)
 	return l
 }
 
 func isCycle(ctx context.Context) bool { return errors.Is(context.Cause(ctx), errs.ErrLoadCycle) }
 
-func TestEnterRejectsAKeyThatAnOuterLoaderIsLoading(t *testing.T) {
-	var users, orders Limiter
-	outer, call, _ := users.Enter(t.Context(), "users", []string{"a", "b"}, nil)
-	inner, _, err := orders.Enter(outer, "orders", []string{"b"}, nil)
+func TestCallRejectsAKeyThatAnOuterLoaderIsLoading(t *testing.T) {
+	users, orders := newRunner(), newRunner()
+	enter := func(ctx context.Context, r *Runner, keys ...string) (context.Context, *Call, error) {
+		call := r.newCall(ctx, keys)
+		return call.begin(ctx, nil), call, call.checkNesting()
+	}
+	outer, call, _ := enter(t.Context(), users, "a", "b")
+	inner, _, err := enter(outer, orders, "b")
 	if err != nil {
 		t.Fatalf("the same key of another cache: %v", err)
 	}
-	if _, _, err := users.Enter(inner, "users", []string{"c"}, nil); err != nil {
+	if _, _, err := enter(inner, users, "c"); err != nil {
 		t.Errorf("another key of the same cache: %v", err)
 	}
-	if _, _, err := users.Enter(inner, "users", []string{"c", "b"}, nil); !errors.Is(err, errs.ErrLoadCycle) {
+	if _, _, err := enter(inner, users, "c", "b"); !errors.Is(err, errs.ErrLoadCycle) {
 		t.Errorf("the same key: got %v, want ErrLoadCycle", err)
 	}
-	call.End()
-	if _, _, err := users.Enter(inner, "users", []string{"b"}, nil); err != nil {
+	call.end()
+	if _, _, err := enter(inner, users, "b"); err != nil {
 		t.Errorf("the same key after its loader returned: %v", err)
 	}
 }
@@ -75,7 +79,7 @@ func TestAWaitFailsWhenItsFlightLaterDependsOnTheLoader(t *testing.T) {
 
 func TestAGoroutineThatOutlivesItsLoaderIsAnOrdinaryReader(t *testing.T) {
 	l := startLoader(t)
-	l.call.End()
+	l.call.end()
 	if wait, _ := l.flight.Watch(l.ctx); wait != l.ctx {
 		t.Error("the wait is watched")
 	}

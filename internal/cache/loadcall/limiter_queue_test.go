@@ -70,8 +70,7 @@ func TestReaderOfARunningLoadBlamesTheQueueThatItHasPassed(t *testing.T) {
 // A loader reads from one cache, from another, and from the first again.
 func TestLongestWaitOfALoaderCountsInItsOwnQueue(t *testing.T) {
 	var outer Call
-	var readers ReaderCounts
-	readers.Init(DefaultMaxOrphans, new(Limiter), nil)
+	readers := ReaderCounts{shedder: shedder{limit: DefaultMaxOrphans, slots: new(Limiter)}}
 	queueIn := func(s *oneSlot) *Ticket {
 		s.arrive(1)
 		ticket := s.waiting[len(s.waiting)-1]

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -23,16 +24,11 @@ type ReaderCounts struct {
 	shedder shedder
 }
 
-// Init sets the limit of orphans, and the slots of which they must leave one free. Call it before any other method.
-func (rc *ReaderCounts) Init(maxOrphans int, slots *Limiter, advisor Advisor) {
-	rc.shedder = shedder{limit: maxOrphans, slots: slots, advisor: advisor}
-}
-
 // A keyCounts has the readers and the loader calls of one key.
 type keyCounts struct {
 	waiting int // readers whose read has not returned
 	leaving int // readers that have returned, and still want the load: see LeaveAfter
-	calls   []*CountedCall
+	calls   []*sharedCall
 
 	ticket   *Ticket       // see Ticket.Follow; may be nil
 	deserted chan struct{} // see Deserted; may be nil
@@ -62,14 +58,20 @@ func (counts *keyCounts) removeLeaving() {
 	}
 }
 
-// A CountedCall is a loader call between Begin and End.
-type CountedCall struct {
-	Call       *Call
-	Slot       *Ticket            // nil if the call needs none
-	Keys       []localcache.Key   // distinct
-	Cancel     func()             // must not block; Begin may already call it
+// An Audience says who wants the results of a call that readers share.
+type Audience struct {
+	Keys       []localcache.Key   // whose readers wait for the call; distinct
 	KeptUntil  localcache.Instant // a later result cannot be cached, so the call then needs a reader
 	Background bool               // the limit of orphans neither counts nor cancels the call
+}
+
+// A sharedCall is a running call with an Audience. It is no part of Call, because an ended Call stays reachable, and
+// must not keep its request alive.
+type sharedCall struct {
+	Audience
+	nested *nestedTickets // of the Call
+	load   *reqctx.Load
+	slot   *Ticket // nil if the call needs none
 
 	wantedAt   localcache.Instant // when the call queued for its slot, or else began
 	serial     uint64             // orders the calls by their start
@@ -127,21 +129,11 @@ func (rc *ReaderCounts) leave(ctx context.Context, while time.Duration, keys []l
 	time.AfterFunc(while, func() { rc.change(keys, (*keyCounts).removeLeaving) })
 }
 
-// Readers describes the readers of a key.
-type Readers struct {
-	Waiting bool // at least one reader's read has not returned
-	Wanted  bool // at least one reader is waiting, or is within the time of its LeaveAfter
-}
-
-// Of returns the readers of a key.
-func (rc *ReaderCounts) Of(key localcache.Key) Readers {
+// Wanted reports whether a reader of a key is waiting, or is within the time of its LeaveAfter.
+func (rc *ReaderCounts) Wanted(key localcache.Key) bool {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
-	counts := rc.byKey[key]
-	if counts == nil {
-		return Readers{}
-	}
-	return Readers{Waiting: counts.waiting > 0, Wanted: counts.wanted()}
+	return rc.byKey[key].wanted()
 }
 
 // Deserted returns a channel that is closed when the last waiting reader of a key leaves, or nil if no reader waits.
@@ -203,64 +195,57 @@ func (rc *ReaderCounts) closeIfIdle(key localcache.Key, counts *keyCounts) {
 	}
 }
 
-// Begin records a loader call. The caller must call End when the loader has returned.
-func (rc *ReaderCounts) Begin(c *CountedCall) {
+// begin lets the readers of a call decide whether it goes on. It may already cancel the call. Pass the result to end.
+func (rc *ReaderCounts) begin(call *Call, load *reqctx.Load, slot *Ticket, audience Audience) *sharedCall {
+	if audience.Keys == nil {
+		return nil
+	}
+	c := &sharedCall{Audience: audience, nested: &call.nested, load: load, slot: slot}
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	c.serial, c.shedBefore = rc.shedder.begun, rc.shedder.shed
 	rc.shedder.begun++
 	c.wantedAt = localcache.Now()
-	if c.Slot.Waited() {
-		c.wantedAt = c.Slot.queuedAt
+	if c.slot.Waited() {
+		c.wantedAt = c.slot.queuedAt
 	}
 	for _, key := range c.Keys {
 		counts := rc.open(key)
 		counts.calls = append(counts.calls, c)
-		c.Call.nested.raise(rankOf(counts.waiting))
+		c.nested.raise(rankOf(counts.waiting))
 		if counts.wanted() {
 			c.wanted++
 		}
 	}
 	rc.orphanIfUnwanted(c)
 	rc.enforceLimit()
+	return c
 }
 
-// An Ending says how a loader call has ended.
-type Ending struct {
-	Succeeded            bool
-	CancelledFromOutside bool // the loader has returned the cancellation of an unknown context
-}
-
-// End records the end of a loader call. It does nothing for nil.
-func (rc *ReaderCounts) End(c *CountedCall, ending Ending) {
+// end records that a call has returned. It does nothing for nil. For the other parameters, see shedder.judge.
+func (rc *ReaderCounts) end(c *sharedCall, succeeded, cancelledFromOutside bool) advice {
 	if c == nil {
-		return
+		return noAdvice
 	}
-	if advise := rc.end(c, ending); advise != nil {
-		advise() // without the lock, because it calls the user's logger
-	}
-}
-
-func (rc *ReaderCounts) end(c *CountedCall, ending Ending) (advise func()) {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	for _, key := range c.Keys {
 		counts := rc.byKey[key]
-		counts.calls = slices.DeleteFunc(counts.calls, func(other *CountedCall) bool { return other == c })
+		counts.calls = slices.DeleteFunc(counts.calls, func(other *sharedCall) bool { return other == c })
 		rc.closeIfIdle(key, counts)
 	}
 	rc.adopt(c)
-	return rc.shedder.judge(c, ending)
+	return rc.shedder.judge(c, succeeded, cancelledFromOutside)
 }
 
-func (rc *ReaderCounts) orphanIfUnwanted(c *CountedCall) {
+func (rc *ReaderCounts) orphanIfUnwanted(c *sharedCall) {
 	if c.wanted > 0 || c.cancelled {
 		return
 	}
 	now := localcache.Now()
 	if now >= c.KeptUntil {
 		c.cancelled = true
-		c.Cancel()
+		c.load.Cancel()
 		return
 	}
 	if rc.shedder.isHopeless(c) {
@@ -268,7 +253,7 @@ func (rc *ReaderCounts) orphanIfUnwanted(c *CountedCall) {
 		return
 	}
 	if c.KeptUntil != localcache.Never {
-		c.expiry = time.AfterFunc(c.KeptUntil.Sub(now), c.Cancel)
+		c.expiry = time.AfterFunc(c.KeptUntil.Sub(now), c.load.Cancel)
 	}
 	if c.Background {
 		return
@@ -279,7 +264,7 @@ func (rc *ReaderCounts) orphanIfUnwanted(c *CountedCall) {
 }
 
 // adopt takes a loader call off the list of calls without a reader, and stops the timer that would cancel it.
-func (rc *ReaderCounts) adopt(c *CountedCall) {
+func (rc *ReaderCounts) adopt(c *sharedCall) {
 	if i, found := rc.shedder.find(c); found {
 		rc.shedder.orphans = slices.Delete(rc.shedder.orphans, i, i+1)
 	}
@@ -288,13 +273,7 @@ func (rc *ReaderCounts) adopt(c *CountedCall) {
 	}
 }
 
-// EnforceLimit cancels the orphans beyond the limit. Call it when a load begins to wait for a slot.
-func (rc *ReaderCounts) EnforceLimit() {
-	rc.mu.Lock()
-	defer rc.mu.Unlock()
-	rc.enforceLimit()
-}
-
+// enforceLimit cancels the orphans beyond the limit.
 func (rc *ReaderCounts) enforceLimit() {
 	for c := rc.shedder.surplus(); c != nil; c = rc.shedder.surplus() {
 		rc.adopt(c)

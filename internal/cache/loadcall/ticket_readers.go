@@ -9,11 +9,9 @@ import (
 
 // A queue needs two facts about a ticket's readers: how many there are, and when one gives up. ReaderCounts reports
 // both to the ticket of the reader's key, and to the tickets of the nested loads that the key's loader waits for.
-//
-// The order of the locks is ReaderCounts, nestedTickets, Limiter.
 
 // Follow connects a ticket with the readers of its keys until its Release. outer is the loader call whose read needs the
-// slot, or nil. The ticket must have Waited.
+// slot, or nil. The ticket must have Waited. Follow cancels an orphan that holds the only slot.
 func (t *Ticket) Follow(readers *ReaderCounts, keys []localcache.Key, outer *Call) {
 	t.unfollow = append(t.unfollow, readers.addTicket(t, keys))
 	for ; outer != nil; outer = outer.parent {
@@ -54,7 +52,7 @@ func (counts *keyCounts) raiseTickets() {
 	rank := rankOf(counts.waiting)
 	counts.ticket.raise(rank)
 	for _, c := range counts.calls {
-		c.Call.nested.raise(rank)
+		c.nested.raise(rank)
 	}
 }
 
@@ -73,7 +71,7 @@ func (rc *ReaderCounts) giveUp(keys []localcache.Key) (scarce bool) {
 func (counts *keyCounts) lose() (nestedWaited bool) {
 	counts.ticket.Lose()
 	for _, c := range counts.calls {
-		if nested := c.Call.nested.oldest(); nested != nil {
+		if nested := c.nested.oldest(); nested != nil {
 			nested.Lose()
 			nestedWaited = true
 		}

@@ -24,12 +24,12 @@ func (e *executor) mayConcernOneKey(err error, readAbsentItem bool) bool {
 
 // loadHalves calls LoadMany again for each half of the keys, to find out which key a not-found error belongs to. The
 // halving repeats until that error comes from a call with one key.
-func (e *executor) loadHalves(ctx context.Context, call *loadcall.Call, keys []string) map[string]loaded {
-	byKey := make(map[string]loaded, len(keys))
+func (e *executor) loadHalves(ctx context.Context, call *loadcall.Call, keys []string) map[string]loadcall.Result {
+	byKey := make(map[string]loadcall.Result, len(keys))
 	for half := range slices.Chunk(keys, max((len(keys)+1)/2, 1)) {
-		var results []loaded
+		var results []loadcall.Result
 		if err := background.Cause(ctx); err != nil {
-			results = failAll(half, err)
+			results = loadcall.FailAll(half, err)
 		} else {
 			results = e.callLoader(ctx, call, half)
 		}

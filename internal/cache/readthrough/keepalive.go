@@ -9,25 +9,25 @@ import (
 
 // keepAlive writes this node's alive key, so that nodes which wait for its leases do not take it for dead, and load the
 // items themselves. All loads of a cache share one write per interval. keepAlive returns when the next write is due.
-func (e *executor) keepAlive() localcache.Instant {
-	due, now := e.nextKeepAlive.Load(), localcache.Now()
-	if int64(now) >= due && e.nextKeepAlive.CompareAndSwap(due, int64(now.Add(l2.AliveInterval))) {
-		e.Lifetime.GoOn(context.Background(), func(ctx context.Context) { e.Node.Remote.Holders.KeepAlive(ctx, e.Keys.Prefix) })
+func (p *Pipeline) keepAlive() localcache.Instant {
+	due, now := p.nextKeepAlive.Load(), localcache.Now()
+	if int64(now) >= due && p.nextKeepAlive.CompareAndSwap(due, int64(now.Add(l2.AliveInterval))) {
+		p.Lifetime.GoOn(context.Background(), func(ctx context.Context) { p.Node.Remote.Holders.KeepAlive(ctx, p.Keys.Prefix) })
 	}
-	return localcache.Instant(e.nextKeepAlive.Load())
+	return localcache.Instant(p.nextKeepAlive.Load())
 }
 
-// leasedAt returns from when on other nodes may wait for a lease of the attempts, or 0 for never. A refresh sets its
-// lease only just before the old value expires.
-func leasedAt(attempts []*attempt) (first localcache.Instant) {
+// firstKeepAlive returns when the first keepalive for the leases of the attempts is due, or 0 for never. A refresh sets
+// its lease only just before the old value expires.
+func firstKeepAlive(attempts []*attempt) (due localcache.Instant) {
 	for _, a := range attempts {
 		if a.refreshLock != nil {
-			first = earlier(first, a.refreshLock.leasesAt)
+			due = earlier(due, a.refreshLock.leasesAt.Add(l2.AliveInterval))
 		} else if a.marker != "" {
-			return localcache.Now()
+			return localcache.Now().Add(l2.AliveInterval)
 		}
 	}
-	return first
+	return due
 }
 
 // watchHolder checks whether the node that holds the lease still sends keepalives. It publishes the answer in the

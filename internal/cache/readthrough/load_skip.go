@@ -21,7 +21,7 @@ func (e *executor) skipLoad(ctx context.Context, f *flight) bool {
 		e.cleanUp(f)
 		return true // its only reader has left
 	}
-	if e.plan.strategy.shared() && e.needsReader(f) && !e.readerCounts.Of(f.Key).Wanted {
+	if e.plan.strategy.shared() && e.needsReader(f) && !e.Runner.Readers.Wanted(f.Key) {
 		e.end(f, outcome{err: errDropped})
 		return true
 	}

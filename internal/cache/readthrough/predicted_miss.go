@@ -55,7 +55,7 @@ func (e *executor) mayPredictMiss(f *flight) bool {
 	if f.from.Capabilities().RegistersKeys {
 		return false // per-key tracking would not track the key, and the prediction needs every invalidation
 	}
-	mayQueue := e.Limiter.Max > 0
+	mayQueue := e.Runner.Slots.Max > 0
 	needsRoleCheck := !f.Confirmed
 	hasTags := e.Registry != nil
 	if mayQueue || needsRoleCheck || hasTags || e.needsFetch(f) {

@@ -1,0 +1,110 @@
+package loadcall
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
+	"github.com/go-nearcache/nearcache/internal/usercode"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+const (
+	// maxGrace is how long Run still waits after the timeout, so that the function can return its own error.
+	maxGrace = 100 * time.Millisecond
+
+	// maxStuck limits the abandoned calls of a cache that still run. At the limit, new calls fail, so that a function
+	// which ignores its context cannot leak goroutines without end.
+	maxStuck = 1000
+)
+
+var abandonedLogs = map[*Kind]string{
+	Loader:  "nearcache: a loader did not return after Config.LoadTimeout and was abandoned: make it obey its context",
+	Compute: "nearcache: Compute did not return after Config.Timeout and was abandoned: make it obey its context",
+}
+
+// invoke runs a job's function on its own goroutine. It returns the results, or an error for each key if the function
+// is stuck.
+func (r *Runner) invoke(ctx, worker context.Context, load *reqctx.Load, call *Call, job Job) []Result {
+	c := &r.config
+	if stuck := r.Stuck.Load(); stuck >= maxStuck {
+		return FailAll(job.Keys, fmt.Errorf("nearcache: cache %q: %d calls of %s are stuck past Config.%s, "+
+			"so no further one starts: make it obey its context", c.Cache, stuck, c.function, c.option))
+	}
+	deadline, function := time.Now().Add(c.Timeout), job.Function
+	done := usercode.Go(func() []Result {
+		results := function(load.Watch(ctx), call, call.keys)
+		timeout := errs.Timeout{Cache: c.Cache, Function: c.function, Option: c.option, Limit: c.Timeout}
+		for i := range results {
+			results[i].Err = timeout.Explain(ctx, results[i].Err)
+		}
+		return results
+	}, func(ending *usercode.Ending) []Result { return FailAll(call.keys, c.Panicked(c.function, ending)) })
+
+	for keepAliveAt := job.KeepAliveAt; ; keepAliveAt = c.KeepAlive() {
+		var keepAlive <-chan time.Time
+		if keepAliveAt != 0 {
+			keepAlive = time.After(keepAliveAt.Sub(localcache.Now()))
+		}
+		select {
+		case results := <-done:
+			return results
+		case <-keepAlive:
+		case <-ctx.Done():
+			results, cause := r.awaitLate(worker, deadline, done)
+			if cause != nil {
+				return FailAll(job.Keys, r.abandon(ctx, load, done, cause))
+			}
+			return results
+		}
+	}
+}
+
+// awaitLate waits for a function whose context has ended, until the grace after its deadline is over. It returns the
+// results, or the reason to abandon the function.
+func (r *Runner) awaitLate(worker context.Context, deadline time.Time, done <-chan []Result) (_ []Result, cause error) {
+	grace := maxGrace
+	if r.config.shortGrace {
+		grace = min(grace, r.config.Timeout/10)
+	}
+	if !r.config.abandonsOnClose {
+		worker = context.Background()
+	}
+	limit, stop := context.WithDeadline(worker, deadline)
+	defer stop()
+	select {
+	case results := <-done:
+		return results, nil
+	case <-limit.Done():
+	}
+	select {
+	case results := <-done:
+		return results, nil
+	case <-time.After(grace):
+		return nil, background.Cause(limit)
+	}
+}
+
+// abandon counts a call as stuck until it returns, and returns the error for its readers. The caller of a
+// request-scoped load still waits for that call: see reqctx.Load.Abandon.
+func (r *Runner) abandon(ctx context.Context, load *reqctx.Load, done <-chan []Result, cause error) error {
+	c := &r.config
+	r.Abandoned.Add(1)
+	stuck := r.Stuck.Add(1)
+	returned := load.Abandon()
+	go func() {
+		<-done
+		r.Stuck.Add(-1)
+		returned()
+	}()
+	if !errors.Is(cause, errs.ErrClosed) && r.stuckLog.Allow(time.Second) {
+		c.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelError, abandonedLogs[c.Kind],
+			slog.String("cache", c.Cache), slog.Int64("stuck", stuck))
+	}
+	return fmt.Errorf("nearcache: cache %q: "+c.abandoned, c.Cache, c.Timeout, cause)
+}
