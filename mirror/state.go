@@ -79,9 +79,9 @@ type mark struct {
 	err     error              // why the last read of the key failed
 }
 
-// failure is why the key cannot be read.
-func (k *mark) failure(key string) error {
-	return fmt.Errorf("key %.100q: %w", key, cmp.Or(k.err, errUnread))
+// keyError says why a marked key cannot be read. cause is nil if no read of it has failed.
+func keyError(key string, cause error) error {
+	return fmt.Errorf("key %.100q: %w", key, cmp.Or(cause, errUnread))
 }
 
 type step int

@@ -43,9 +43,9 @@ func (m *mirror) currentStats() Stats {
 		}
 		switch {
 		case k.leased && ofLease == nil && k.asOf < notBefore:
-			ofLease = k.failure(key)
+			ofLease = keyError(key, k.err)
 		case !k.leased && ofKey == nil && (k.err != nil || k.asOf < notBefore && !m.coverage.incomplete()):
-			ofKey = k.failure(key)
+			ofKey = keyError(key, k.err)
 		}
 	}
 	var ofAll, ofRead error
