@@ -129,6 +129,21 @@ func (m *mirror) changed(full string, own bool) {
 	m.enqueue(key, k)
 }
 
+// clientFenced records a Client.Fence that has succeeded, or has found a connection down.
+func (m *mirror) clientFenced(began localcache.Instant) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.fenced = max(m.fenced, began)
+	m.barrier()
+}
+
+func (m *mirror) timerFired() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.expire(localcache.Now())
+	m.progressed()
+}
+
 // The caller of each method below holds mu.
 
 // minBacklog is the lower bound of the memory limit for queued keys that are not in the copy yet. The limit is
@@ -150,16 +165,19 @@ func (m *mirror) slotOf(key string) *topology.SlotSet {
 // older state. It does not store the answer in the copy, because a concurrent batch may have read a newer or an older
 // value.
 func (m *mirror) answered(key string, answer content) {
-	e, k, raced := m.table.find(key), m.marks[key], slices.Contains(m.batch, m.keys.Full(key))
+	e, k := m.table.find(key), m.marks[key]
+	raced := slices.Contains(m.batch, m.keys.Full(key))
 	if m.dropped || e.content() == answer && !raced && (k == nil || k.answer == nil) {
 		return
 	}
-	if m.advance(); m.backlogged() && e == nil && !raced {
+	m.advance()
+	if m.backlogged() && e == nil && !raced {
 		m.flush(m.slotOf(key))
 		return
 	}
 	k = m.mark(key)
-	if k.answer, k.raced = &answer, raced; !raced && k.step != reading {
+	k.answer, k.raced = &answer, raced
+	if !raced && k.step != reading {
 		m.enqueue(key, k)
 	}
 }
@@ -211,14 +229,15 @@ func (m *mirror) enqueue(key string, k *mark) {
 	if k.step != queued {
 		e := m.table.find(key)
 		m.plan(e, localcache.Never)
-		k.step, m.queue = queued, append(m.queue, e.key)
+		k.step = queued
+		m.queue = append(m.queue, e.key)
 		m.wake.Give()
 	}
 }
 
-// apply stores a key's reply from a batch, unless the read has failed or found a lease. began and barriers are the time
-// and the count of fences and flushes when the batch was sent. A key that has changed since then stays queued.
-func (m *mirror) apply(next *entry, reply *l2.Reply, began localcache.Instant, barriers int) {
+// apply stores a key's reply from a batch, unless the read has failed or found a lease. sent is when the batch was
+// sent. A key that has changed since then stays queued.
+func (m *mirror) apply(next *entry, reply *l2.Reply, sent state) {
 	if reply.State == l2.Unavailable || reply.State == l2.Leased {
 		m.park(next.key, reply)
 		return
@@ -232,7 +251,7 @@ func (m *mirror) apply(next *entry, reply *l2.Reply, began localcache.Instant, b
 		k.answer, k.raced = nil, false
 	}
 	if k != nil && k.step == queued {
-		k.asOf, k.passed, k.leased, k.err = began, barriers, false, nil
+		k.state, k.leased, k.err = sent, false, nil
 		m.replace(old, next)
 		return
 	}
@@ -252,10 +271,12 @@ func (m *mirror) apply(next *entry, reply *l2.Reply, began localcache.Instant, b
 // another read. It cannot rely on an invalidation, because Redis may report a lease's expiry late.
 func (m *mirror) park(key string, reply *l2.Reply) {
 	k, pause := m.mark(key), retryPause
-	if k.raced, k.err = false, reply.Err; errors.Is(k.err, l2.ErrJustWritten) {
+	k.raced, k.err = false, reply.Err
+	if errors.Is(k.err, l2.ErrJustWritten) {
 		k.err = nil // not a failure: the key was just written, and its invalidation follows
 	} else if reply.State == l2.Leased {
-		k.leased, k.err, pause = true, ErrLeased, max(reply.TTL, retryPause)
+		k.leased, k.err = true, ErrLeased
+		pause = max(reply.TTL, retryPause)
 		if k.asOf == unknown { // no earlier value can be served, so the key reads as ErrLeased
 			leased := m.newEntry(key)
 			leased.present, leased.err = true, m.unavailable(ErrLeased)
@@ -278,7 +299,8 @@ func (m *mirror) expire(now localcache.Instant) {
 			m.enqueue(e.key, k)
 		case now < e.expired:
 			k = m.mark(e.key)
-			if k.step, k.asOf = expiring, min(k.asOf, e.due); e.due <= m.fenced {
+			k.step, k.asOf = expiring, min(k.asOf, e.due)
+			if e.due <= m.fenced {
 				k.passed-- // the key may have expired before the last fence, so reads must not use it
 			}
 			m.plan(e, e.expired)
@@ -294,7 +316,8 @@ func (m *mirror) plan(e *entry, due localcache.Instant) {
 	if e.place != 0 {
 		heap.Remove(&m.schedule, e.place-1)
 	}
-	if e.due = due; due != localcache.Never {
+	e.due = due
+	if due != localcache.Never {
 		heap.Push(&m.schedule, e)
 	}
 }
@@ -348,7 +371,8 @@ func (m *mirror) count(e *entry, sign int) {
 // overflow discards the whole copy, because it exceeds Config.MaxBytes. A partial copy would report existing keys as
 // absent.
 func (m *mirror) overflow() {
-	m.drop(fmt.Errorf("%w: %q needs more than %d bytes for the keys under %q: raise Config.MaxBytes, or delete keys", ErrTooLarge, m.keys.Cache, m.maxBytes, m.keys.Prefix))
+	m.drop(fmt.Errorf("%w: %q needs more than %d bytes for the keys under %q: raise Config.MaxBytes, or delete keys",
+		ErrTooLarge, m.keys.Cache, m.maxBytes, m.keys.Prefix))
 }
 
 // drop empties the mirror. Watches and reads of the copy fail with the given error.
@@ -362,7 +386,8 @@ func (m *mirror) drop(why error) {
 	m.marks, m.queue, m.schedule = make(map[string]*mark), nil, nil
 	m.stats.Keys, m.stats.Unreadable, m.stats.Bytes, m.backlog, m.volatile = 0, 0, 0, 0, 0
 	if m.broken == nil { // only at the first drop, and not for each later scan that overflows
-		if m.emptied = localcache.Now(); why != nil {
+		m.emptied = localcache.Now()
+		if why != nil {
 			m.node.Inputs.InvalidatePrefix(m.keys.Prefix, "belongs to a mirror that is closed or too large")
 		}
 	}
@@ -378,10 +403,12 @@ func (m *mirror) drop(why error) {
 // advance checks the primaries for lost invalidations, and then advances the copy's watermark as far as they allow.
 func (m *mirror) advance() {
 	c := &m.coverage
-	if c.observe(); !c.live {
+	c.observe()
+	if !c.live {
 		return
 	}
-	if c.covered.asOf = max(c.covered.asOf, min(c.pushed, c.placed)); c.placed > m.fenced {
+	c.covered.asOf = max(c.covered.asOf, min(c.pushed, c.placed))
+	if c.placed > m.fenced {
 		c.covered.passed = m.barriers
 	}
 	if whole := c.whole(); whole.passed == m.barriers {
@@ -395,7 +422,8 @@ func (m *mirror) progressed() {
 		close(m.progress)
 		m.progress = nil
 	}
-	if m.timer.Stop(); len(m.schedule) > 0 {
+	m.timer.Stop()
+	if len(m.schedule) > 0 {
 		m.timer.Reset(m.schedule[0].due.Sub(localcache.Now()))
 	}
 }

@@ -3,6 +3,7 @@ package mirror
 import (
 	"hash/maphash"
 	"math/bits"
+	"slices"
 	"sync/atomic"
 )
 
@@ -44,14 +45,17 @@ func (t *table) find(key string) *entry {
 
 // put adds an entry, or replaces that of its key.
 func (t *table) put(e *entry) {
-	e.hash, t.listed = maphash.String(t.seed, e.key), nil
+	e.hash = maphash.String(t.seed, e.key)
+	t.listed = nil
 	slots := *t.slots.Load()
 	slot, old := probe(slots, e.hash, e.key)
-	if slot.Store(e); old == nil {
+	slot.Store(e)
+	if old == nil {
 		t.live++
-		if t.used++; 4*t.used > len(slots) {
-			t.rebuild(t.all())
-		}
+		t.used++
+	}
+	if 4*t.used > len(slots) {
+		t.rebuild(t.all())
 	}
 }
 
@@ -60,7 +64,8 @@ func (t *table) remove(e *entry) {
 	slot, _ := probe(slots, e.hash, e.key)
 	slot.Store(&t.tombstone)
 	t.listed = nil
-	if t.live--; 64*(t.live+1) < len(slots) {
+	t.live--
+	if 64*(t.live+1) < len(slots) {
 		t.rebuild(t.all())
 	}
 }
@@ -97,6 +102,7 @@ func (s *schedule) Push(x any) {
 func (s *schedule) Pop() any {
 	last := len(*s) - 1
 	e := (*s)[last]
-	(*s)[last], *s, e.place = nil, (*s)[:last], 0
+	*s = slices.Delete(*s, last, last+1)
+	e.place = 0
 	return e
 }

@@ -73,8 +73,10 @@ func (m *mirror) watch(ctx context.Context, yield func(entryItem, error) bool) {
 	w := &watcher{keys: make(map[string]*list.Element), wake: background.NewSignal()}
 	var entries []*entry
 	m.locked(func() {
-		if w.err = m.broken; w.err == nil {
-			m.watchers[w], entries = struct{}{}, m.table.all()
+		w.err = m.broken
+		if w.err == nil {
+			m.watchers[w] = struct{}{}
+			entries = m.table.all()
 		}
 	})
 	defer m.locked(func() { delete(m.watchers, w) })
@@ -101,7 +103,8 @@ func (m *mirror) next(ctx context.Context, w *watcher) (item entryItem, err erro
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if item.Key = w.pop(); item.Key == "" {
+	item.Key = w.pop()
+	if item.Key == "" {
 		return item, w.err
 	}
 	if e := m.table.find(item.Key); e != nil && e.present {
