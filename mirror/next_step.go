@@ -95,7 +95,7 @@ func (m *mirror) judgeCopy(q *query) verdict {
 
 // judgeCovered is for a copy that has lost no invalidation, but may lag behind Redis.
 func (m *mirror) judgeCovered(q *query, s state) verdict {
-	c, placedAfter := &m.coverage, m.fenced
+	c, placedAfter := &m.coverage, m.barriers.lastFence
 	// A slot move invalidates only the derived values that exist when it clears L1. A later one could use the copy from
 	// before the move, and nothing would invalidate it. So its read needs a CLUSTER NODES reply from after that clearing.
 	if q.inputs != nil {
@@ -175,7 +175,7 @@ func (m *mirror) judgeKey(q *query, key string, k *mark) verdict {
 // isWithinBound reports whether a read may use a state that Redis may have changed since. The state must be within the
 // read's staleness bound, and newer than every fence before the read and every flush.
 func (m *mirror) isWithinBound(q *query, s state) bool {
-	return s.asOf >= q.notBefore && s.passed >= max(q.barriers, m.flushed)
+	return s.asOf >= q.notBefore && s.passed >= max(q.barriers, m.barriers.atFlush)
 }
 
 // staleAge returns the age of a stale state if Config.StaleLimit lets a read use it, or else 0. A read after a fence,
@@ -183,8 +183,8 @@ func (m *mirror) isWithinBound(q *query, s state) bool {
 func (m *mirror) staleAge(q *query, s state, failing bool) time.Duration {
 	now := localcache.Now()
 	accepts := m.staleLimit > 0 && q.flags&(readthrough.Bounded|readthrough.BypassL1) == 0
-	triesFirst := (q.avoidsStale || s.passed < m.barriers) && !failing && q.patience != exhausted
-	tooOld := s.passed < m.flushed || s.asOf < now.Add(-m.staleLimit)
+	triesFirst := (q.avoidsStale || s.passed < m.barriers.count) && !failing && q.patience != exhausted
+	tooOld := s.passed < m.barriers.atFlush || s.asOf < now.Add(-m.staleLimit)
 	if !accepts || triesFirst || tooOld || errors.Is(q.fetchErr, ErrLeased) {
 		return 0
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -38,7 +39,7 @@ type entry struct {
 
 	// Guarded by mirror.mu.
 	due   localcache.Instant // when the key may expire, or is read again after a failure or a lease
-	place int                // position in mirror.schedule, from 1; 0 if not scheduled
+	place int                // position in changes.schedule, from 1; 0 if not scheduled
 
 	// A hit reads these fields, so they come last, next to the value in memory.
 	hash     uint64
@@ -64,6 +65,24 @@ func (e *entry) content() content {
 		return content{}
 	}
 	return content{true, e.err == nil, e.sum}
+}
+
+// changes has the keys that are to be read again, now or when they are due.
+type changes struct {
+	marks    map[string]*mark
+	marked   uint64   // how often a key has been marked; it numbers the marks
+	queue    []string // the keys of the next batch
+	batch    []string // the Redis keys that run is reading
+	backlog  int64    // memory of the new keys that wait to be read: see minBacklog
+	schedule schedule
+	timer    *time.Timer // fires when the next key expires, or is due for another read
+}
+
+// barriers counts the fences and the local flushes: see mirror.barrier.
+type barriers struct {
+	count     int
+	atFlush   int                // count at the last flush; reads may not use data from before it
+	lastFence localcache.Instant // start of the last Client.Fence
 }
 
 // A mark flags a key whose entry may differ from Redis, for example after an invalidation. The mark is removed when the
@@ -133,7 +152,7 @@ func (m *mirror) changed(full string, own bool) {
 func (m *mirror) clientFenced(began localcache.Instant) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.fenced = max(m.fenced, began)
+	m.barriers.lastFence = max(m.barriers.lastFence, began)
 	m.barrier()
 }
 
@@ -186,7 +205,7 @@ func (m *mirror) answered(key string, answer content) {
 // waits to be read, or an out-of-sync copy, even within their staleness bound. Barriers are counted and not timed,
 // because equal clock readings prove no order.
 func (m *mirror) barrier() {
-	m.barriers++
+	m.barriers.count++
 	m.hitAsOf.Store(int64(unknown))
 	m.advance()
 }
@@ -195,7 +214,7 @@ func (m *mirror) barrier() {
 func (m *mirror) flush(slots *topology.SlotSet) {
 	m.coverage.lose(slots)
 	m.barrier()
-	m.flushed = m.barriers
+	m.barriers.atFlush = m.barriers.count
 	m.wake.Give()
 }
 
@@ -300,7 +319,7 @@ func (m *mirror) expire(now localcache.Instant) {
 		case now < e.expired:
 			k = m.mark(e.key)
 			k.step, k.asOf = expiring, min(k.asOf, e.due)
-			if e.due <= m.fenced {
+			if e.due <= m.barriers.lastFence {
 				k.passed-- // the key may have expired before the last fence, so reads must not use it
 			}
 			m.plan(e, e.expired)
@@ -408,10 +427,10 @@ func (m *mirror) advance() {
 		return
 	}
 	c.covered.asOf = max(c.covered.asOf, min(c.pushed, c.placed))
-	if c.placed > m.fenced {
-		c.covered.passed = m.barriers
+	if c.placed > m.barriers.lastFence {
+		c.covered.passed = m.barriers.count
 	}
-	if whole := c.whole(); whole.passed == m.barriers {
+	if whole := c.whole(); whole.passed == m.barriers.count {
 		m.hitAsOf.Store(int64(whole.asOf))
 	}
 }

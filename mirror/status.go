@@ -27,6 +27,19 @@ type Stats struct {
 	Err         error         // why the mirror is out of sync or reads fail, or nil
 }
 
+// status has what a mirror reports in its Stats and in Client.Health.
+type status struct {
+	broken    error              // an ErrTooLarge until the next complete scan, or an ErrClosed
+	dropped   bool               // the copy was discarded, so changes are ignored until the next scan begins
+	emptied   localcache.Instant // when the mirror was created, or its copy last discarded
+	loaded    bool               // a scan has covered all slots
+	published bool               // New has returned the mirror
+	failure   error              // the error of the last read that failed
+	failedAt  localcache.Instant
+	volatile  int // present keys with a TTL
+	stats     Stats
+}
+
 // Stats returns the current statistics. It does not use the network.
 func (m *Mirror[V]) Stats() Stats { return m.core.currentStats() }
 
@@ -90,7 +103,7 @@ func (m *mirror) health() (h node.MirrorHealth) {
 	defer m.mu.Unlock()
 	bound := m.node.MaxStaleness
 	h.Unloaded = m.published && !m.loaded
-	h.Answers = m.broken == nil && m.coverage.whole().passed >= m.flushed && m.coverage.whole().asOf >= localcache.Now().Add(-max(bound, m.staleLimit))
+	h.Answers = m.broken == nil && m.coverage.whole().passed >= m.barriers.atFlush && m.coverage.whole().asOf >= localcache.Now().Add(-max(bound, m.staleLimit))
 	switch {
 	case !m.published:
 	case !m.loaded:
@@ -123,8 +136,8 @@ func (m *mirror) evictingPolicy() string {
 
 // warnOfEviction logs each evicting policy once. Only run calls it.
 func (m *mirror) warnOfEviction(ctx context.Context) {
-	if policy := m.evictingPolicy(); policy != "" && policy != m.loggedPolicy {
-		m.loggedPolicy = policy
+	if policy := m.evictingPolicy(); policy != "" && policy != m.loop.loggedPolicy {
+		m.loop.loggedPolicy = policy
 		m.node.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelWarn, "nearcache: Redis can evict the keys of a mirror, which then read as absent: "+evictionRemedy,
 			slog.String("mirror", m.keys.Cache), slog.String("policy", policy))
 	}

@@ -6,6 +6,7 @@ import (
 	"iter"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
 // A watcher is the state of one Watch loop: the changed keys that it has not yielded yet, in the order of their first
@@ -75,7 +76,7 @@ func (m *mirror) watch(ctx context.Context, yield func(entryItem, error) bool) {
 	m.locked(func() {
 		w.err = m.broken
 		if w.err == nil {
-			m.watchers[w] = struct{}{}
+			lists.Put(&m.watchers, w, true)
 			entries = m.table.all()
 		}
 	})
