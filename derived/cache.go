@@ -180,25 +180,20 @@ func New[K comparable, V any](client *nearcache.Client, config Config[K, V]) (*C
 //
 //go:noinline
 func open(client *nearcache.Client, config erasedConfig) (cacheCore, error) {
-	c := new(cache)
-	return c, c.open(client, config)
-}
-
-func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 	config.Timeout = cmp.Or(config.Timeout, nearcache.DefaultLoadTimeout)
 	config.MaxOrphanedLoads = cmp.Or(config.MaxOrphanedLoads, loadcall.DefaultMaxOrphans)
 	if err := config.validate(); err != nil {
-		return err
+		return nil, err
 	}
 	if client == nil {
-		return errs.NilClient(config.Name)
+		return nil, errs.NilClient(config.Name)
 	}
 	n := extension.NodeOf(client)
 	if n.Closed() {
-		return nearcache.ErrClosed
+		return nil, nearcache.ErrClosed
 	}
 	n.Servers.KeepMissingKeys() // a value may depend on a key that does not exist
-	*c = cache{
+	c := &cache{
 		config: config, node: n,
 		keySizes: heapsize.New(config.key), valueSizes: heapsize.New(config.value),
 		queues: make(map[anyKey]*queue),
@@ -219,9 +214,9 @@ func (c *cache) open(client *nearcache.Client, config erasedConfig) error {
 	})
 	if err != nil {
 		c.view.Close()
-		return err
+		return nil, err
 	}
-	return nil
+	return c, nil
 }
 
 // Name returns Config.Name.
