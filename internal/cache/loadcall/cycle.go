@@ -35,8 +35,8 @@ type Waiter struct {
 
 // A wait is a read inside a loader that waits for a flight.
 type wait struct {
-	blocker *atomic.Pointer[Claim] // points to the flight's field that names the load for which the flight waits
-	cancel  context.CancelCauseFunc
+	flight *Waiter
+	cancel context.CancelCauseFunc
 }
 
 // setWaits replaces the waits of a loader call. It tells the limiter whether the loader is blocked, so that nested
@@ -83,7 +83,7 @@ func (l *Claim) visit(seen map[*Call]bool, do func(*Call, *wait)) {
 	seen[l.call] = true
 	for _, w := range l.call.waits {
 		do(l.call, w)
-		w.blocker.Load().visit(seen, do)
+		w.flight.blocker.Load().visit(seen, do)
 	}
 }
 
@@ -102,7 +102,7 @@ func (f *Waiter) Watch(ctx context.Context) (_ context.Context, release func()) 
 		cancel(call.cycle())
 		return ctx, func() {}
 	}
-	w := &wait{&f.blocker, cancel}
+	w := &wait{f, cancel}
 	call.setWaits(append(call.waits, w))
 	return ctx, func() {
 		cancel(context.Canceled)
@@ -119,7 +119,7 @@ func (f *Waiter) BlockOn(load *Claim) {
 	defer waitGraph.Unlock()
 	f.blocker.Store(load)
 	load.visit(make(map[*Call]bool), func(call *Call, w *wait) {
-		if w.blocker == &f.blocker {
+		if w.flight == f {
 			w.cancel(call.cycle())
 		}
 	})
