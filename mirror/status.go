@@ -76,12 +76,12 @@ func (m *mirror) currentStats() Stats {
 	return stats
 }
 
-// whyBehind returns why the copy as a whole is too old. The caller holds mu.
+// whyBehind returns why the copy as a whole is too old, if the last sync has not failed. The caller holds mu.
 func (m *mirror) whyBehind() error {
 	if m.coverage.live && !m.coverage.incomplete() {
-		return cmp.Or(m.stats.Err, errBehind)
+		return errBehind
 	}
-	return cmp.Or(m.keyRange.checkTracked(), m.stats.Err, errRescans)
+	return cmp.Or(m.keyRange.checkTracked(), errRescans)
 }
 
 func (m *mirror) snapshot() telemetry.MirrorSnapshot {
