@@ -12,7 +12,7 @@ func TestTheWholeCopyAdvancesDuringAResharding(t *testing.T) {
 	c := coverage{keyRange: keyRange{slot: anySlot}}
 	c.reset()
 	for scan := 1; scan <= 3*maxHoles; scan++ {
-		p := &plan{slots: new(c.missing)}
+		p := &scanPlan{slots: new(c.missing)}
 		c.covered.asOf, c.lost = localcache.Instant(scan), topology.SlotSet{}
 		c.lose(oneSlot(scan))
 		c.lose(oneSlot(scan + 1))

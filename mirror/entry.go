@@ -72,7 +72,7 @@ func (m *mirror) replace(old, next *entry) {
 	}
 	if old != nil {
 		m.count(old, -1)
-		m.plan(old, localcache.Never)
+		m.reschedule(old, localcache.Never)
 	}
 	switch was, is := old != nil && old.present, next != nil && next.present; {
 	case is && old.content() != next.content():

@@ -19,22 +19,36 @@ import (
 // key has been read again.
 type mark struct {
 	state   // how recent the key's entry is
-	step    step
+	phase   phase
 	serial  uint64             // numbers the marks, so that a read can ignore later changes
 	written localcache.Instant // when this node last wrote the key
-	answer  *content           // what a read's own fetch returned, until the mirror has read the key again
-	raced   bool               // the mirror's running batch may have read the key before that fetch did
-	leased  bool               // the last successful read found a lease
-	err     error              // why the last read of the key failed
+
+	// Monotonic reads: a read's own fetch may have returned a newer state than the entry. See noteFetched.
+	answer *content // what that fetch returned, until the mirror has read the key again
+	raced  bool     // the mirror's running batch may have read the key before that fetch did
+
+	// Why the entry was not replaced: see park.
+	leased bool  // the last successful read found a lease
+	err    error // why the last read of the key failed
 }
 
-type step int
+// A phase says what a mark waits for. Only these calls change it:
+//
+//	from      call                                  to
+//	any       enqueue, after a change of the key    queued
+//	queued    drain                                 reading
+//	reading   apply                                 no mark
+//	reading   park, after a failure or a lease      parked
+//	parked    expire, when the pause is over        queued
+//	no mark   expire, when the TTL may be over      expiring
+//	expiring  expire, when it is certainly over     no mark, and no entry
+type phase uint8
 
 const (
-	queued   step = iota // waits for the next batch
-	reading              // is in the running batch, and has not changed since that began
-	parked               // is read again when it is due, after a failure or a lease
-	expiring             // expires at some time within the round trip that read its TTL
+	queued   phase = iota // waits for the next batch
+	reading               // is in the running batch, and has not changed since that began
+	parked                // is read again when it is due
+	expiring              // expires at some time within the round trip that read its TTL
 )
 
 // changes has the keys that are to be read again, now or when they are due.
@@ -108,13 +122,14 @@ func (m *mirror) slotOf(key string) *topology.SlotSet {
 	return oneSlot(tracking.Slot(m.keys.Prefix, key))
 }
 
-// answered records what a read's own fetch from Redis has returned for a key, so that later reads do not return an
+// noteFetched records what a read's own fetch from Redis has returned for a key, so that later reads do not return an
 // older state. It does not store the answer in the copy, because a concurrent batch may have read a newer or an older
 // value.
-func (m *mirror) answered(key string, answer content) {
+func (m *mirror) noteFetched(key string, answer content) {
 	e, k := m.table.find(key), m.marks[key]
 	raced := slices.Contains(m.batch, m.keys.Full(key))
-	if m.dropped || e.content() == answer && !raced && (k == nil || k.answer == nil) {
+	addsNothing := e.content() == answer && !raced && (k == nil || k.answer == nil)
+	if m.dropped || addsNothing {
 		return
 	}
 	m.advance()
@@ -124,7 +139,7 @@ func (m *mirror) answered(key string, answer content) {
 	}
 	k = m.mark(key)
 	k.answer, k.raced = &answer, raced
-	if !raced && k.step != reading {
+	if !raced && k.phase != reading {
 		m.enqueue(key, k)
 	}
 }
@@ -142,16 +157,16 @@ func (m *mirror) mark(key string) *mark {
 	}
 	e.hitUntil.Store(0)
 	m.marked++
-	k := &mark{step: parked, serial: m.marked, state: m.stateOf(key)}
+	k := &mark{phase: parked, serial: m.marked, state: m.stateOf(key)}
 	m.marks[e.key] = k
 	return k
 }
 
 func (m *mirror) enqueue(key string, k *mark) {
-	if k.step != queued {
+	if k.phase != queued {
 		e := m.table.find(key)
-		m.plan(e, localcache.Never)
-		k.step = queued
+		m.reschedule(e, localcache.Never)
+		k.phase = queued
 		m.queue = append(m.queue, e.key)
 		m.wake.Give()
 	}
@@ -172,7 +187,7 @@ func (m *mirror) apply(next *entry, reply *l2.Reply, sent state) {
 	} else if k != nil {
 		k.answer, k.raced = nil, false
 	}
-	if k != nil && k.step == queued {
+	if k != nil && k.phase == queued {
 		k.state, k.leased, k.err = sent, false, nil
 		m.replace(old, next)
 		return
@@ -186,7 +201,7 @@ func (m *mirror) apply(next *entry, reply *l2.Reply, sent state) {
 		next.hitUntil.Store(int64(next.due))
 	}
 	m.replace(old, next)
-	m.plan(next, next.due)
+	m.reschedule(next, next.due)
 }
 
 // park handles a key whose read has failed or found a lease. It leaves the previous state in place, and schedules
@@ -205,9 +220,9 @@ func (m *mirror) park(key string, reply *l2.Reply) {
 			m.replace(m.table.find(key), leased)
 		}
 	}
-	if k.step != queued {
-		k.step = parked
-		m.plan(m.table.find(key), localcache.Now().Add(pause))
+	if k.phase != queued {
+		k.phase = parked
+		m.reschedule(m.table.find(key), localcache.Now().Add(pause))
 	}
 }
 
@@ -217,15 +232,15 @@ func (m *mirror) expire(now localcache.Instant) {
 	for len(m.schedule) > 0 && m.schedule[0].due <= now {
 		e := m.schedule[0]
 		switch k := m.marks[e.key]; {
-		case k != nil && k.step == parked:
+		case k != nil && k.phase == parked:
 			m.enqueue(e.key, k)
 		case now < e.expired:
 			k = m.mark(e.key)
-			k.step, k.asOf = expiring, min(k.asOf, e.due)
+			k.phase, k.asOf = expiring, min(k.asOf, e.due)
 			if e.due <= m.barriers.lastFence {
-				k.passed-- // the key may have expired before the last fence, so reads must not use it
+				k.passed-- // the key may have expired before the last fence, so its entry is older than that fence
 			}
-			m.plan(e, e.expired)
+			m.reschedule(e, e.expired)
 		default:
 			delete(m.marks, e.key)
 			m.replace(e, nil)
@@ -233,8 +248,8 @@ func (m *mirror) expire(now localcache.Instant) {
 	}
 }
 
-// plan schedules an entry for expire at due. localcache.Never removes the entry from the schedule.
-func (m *mirror) plan(e *entry, due localcache.Instant) {
+// reschedule sets when expire handles an entry. localcache.Never removes the entry from the schedule.
+func (m *mirror) reschedule(e *entry, due localcache.Instant) {
 	if e.place != 0 {
 		heap.Remove(&m.schedule, e.place-1)
 	}

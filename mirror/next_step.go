@@ -44,10 +44,10 @@ var (
 	errRescans = errors.New("the mirror is being scanned")
 )
 
-// The caller of each method below holds mu.
+// The methods below only decide: they change neither the mirror nor the query. Their caller holds mu.
 
-// judge decides one attempt of a read: first for the copy as a whole, and then for the keys that have changed.
-func (m *mirror) judge(q *query, readKeys func() verdict) verdict {
+// judgeMirror decides whether a read can be answered, apart from the keys that are marked as changed: see judgeKey.
+func (m *mirror) judgeMirror(q *query) verdict {
 	onlyRedisAnswers := errors.Is(m.broken, ErrTooLarge) && q.key != ""
 	switch {
 	case m.broken != nil && !onlyRedisAnswers:
@@ -57,11 +57,7 @@ func (m *mirror) judge(q *query, readKeys func() verdict) verdict {
 	case onlyRedisAnswers:
 		return m.judgeWithoutCopy(q)
 	}
-	v := m.judgeCopy(q)
-	if v.err != nil {
-		return v
-	}
-	return v.then(readKeys())
+	return m.judgeCopy(q)
 }
 
 // judgeWithoutCopy is for a read of one key while the mirror is too large.
@@ -76,18 +72,19 @@ func (m *mirror) judgeWithoutCopy(q *query) verdict {
 	return v
 }
 
-// judgeCopy decides whether the copy is recent enough for a read, apart from the keys that are marked as changed.
+// judgeCopy decides whether the copy is recent enough for a read.
 func (m *mirror) judgeCopy(q *query) verdict {
-	m.advance()
 	c, unmarked := &m.coverage, m.stateOf(q.key)
-	if c.live && c.covers(q.key) || q.inputs != nil && m.isVerified(q.key) {
+	isCovered := c.live && c.covers(q.key)
+	if isCovered || q.inputs != nil && m.isVerified(q.key) {
 		return m.judgeCovered(q, unmarked)
 	}
 	if !m.isWithinBound(q, unmarked) {
 		return m.judgeUncovered(q, unmarked)
 	}
 	// With a StaleLimit, a Compute does not wait for a Redis that scans keep busy: see verifySoon.
-	if q.prefersCurrent() && m.staleLimit == 0 && q.key != "" && c.live && m.keyRange.checkTracked() == nil {
+	wantsFetch := q.prefersCurrent() && m.staleLimit == 0 && q.key != ""
+	if wantsFetch && c.live && m.keyRange.checkTracked() == nil {
 		return m.notYet(q, askRedis, errRescans)
 	}
 	return verdict{old: true}
@@ -105,9 +102,6 @@ func (m *mirror) judgeCovered(q *query, s state) verdict {
 	hasPushes := c.pushed >= q.notBefore || q.fenced && c.pushed >= q.began
 	hasSlotMoves := c.placed >= q.notBefore && c.placed > min(placedAfter, q.began)
 	if hasPushes && hasSlotMoves {
-		if q.asOf == 0 {
-			q.marked, q.asOf = m.marked, s.asOf
-		}
 		return verdict{}
 	}
 	if age := m.staleAge(q, s, q.fetchFailed()); age > 0 {
@@ -123,8 +117,9 @@ func (m *mirror) judgeCovered(q *query, s state) verdict {
 // judgeUncovered is for a copy that is too old for the read, and that needs a tracking connection or a scan.
 func (m *mirror) judgeUncovered(q *query, s state) verdict {
 	untracked := m.keyRange.checkTracked()
-	redisIsSlow := q.patience == late || m.unanswered
-	if age := m.staleAge(q, s, untracked != nil || q.fetchFailed() || redisIsSlow && !q.avoidsStale); age > 0 {
+	redisFails := untracked != nil || q.fetchFailed()
+	waitedEnough := !q.avoidsStale && (q.patience == late || m.unanswered)
+	if age := m.staleAge(q, s, redisFails || waitedEnough); age > 0 {
 		return verdict{age: age}
 	}
 	switch cause := cmp.Or(q.unfetched(), untracked, m.stats.Err, errRescans); {
@@ -141,27 +136,31 @@ func (m *mirror) judgeUncovered(q *query, s state) verdict {
 
 // judgeKey decides whether a key's entry is recent enough for a read. k is the key's mark, or nil if it has none.
 func (m *mirror) judgeKey(q *query, key string, k *mark) verdict {
-	if k == nil {
+	if k == nil || q.precedes(k) {
 		return verdict{}
 	}
-	changedDuringRead := k.asOf > q.began || q.asOf != 0 && k.serial > q.marked && k.asOf >= q.asOf
-	switch {
-	case changedDuringRead:
-		return verdict{}
-	case k.asOf <= k.written: // the entry would break read-your-writes
-	case k.answer != nil && *k.answer != m.table.find(key).content(): // it would break monotonic reads
-	case m.isWithinBound(q, k.state):
+	breaksOwnWrite := k.asOf <= k.written
+	goesBackInTime := k.answer != nil && *k.answer != m.table.find(key).content()
+	if breaksOwnWrite || goesBackInTime {
+		return m.waitForKey(q, key, k)
+	}
+	if m.isWithinBound(q, k.state) {
 		// A derived value that used the old entry could not be cached. So a Compute waits if the key is being read again.
-		if waits := q.prefersCurrent() && q.asOf != 0 && k.err == nil; !waits {
-			return verdict{old: true}
+		if q.prefersCurrent() && q.asOf != 0 && k.err == nil {
+			return m.waitForKey(q, key, k)
 		}
-	case !k.leased:
-		if age := m.staleAge(q, k.state, k.err != nil || q.fetchFailed()); age > 0 {
-			return verdict{age: age}
-		}
+		return verdict{old: true}
 	}
+	if age := m.staleAge(q, k.state, k.err != nil || q.fetchFailed()); age > 0 && !k.leased {
+		return verdict{age: age}
+	}
+	return m.waitForKey(q, key, k)
+}
+
+// waitForKey is the verdict for a read that may not use the entry of a marked key.
+func (m *mirror) waitForKey(q *query, key string, k *mark) verdict {
 	cause := keyError(key, cmp.Or(k.err, q.fetchErr))
-	awaitsLease := k.leased && k.step == parked
+	awaitsLease := k.leased && k.phase == parked
 	if awaitsLease && k.asOf < localcache.Now().Add(-m.node.MaxStaleness) {
 		return m.notYet(q, finish, cause)
 	}

@@ -74,6 +74,14 @@ func (m *mirror) advance() {
 	}
 }
 
+// nextProgress returns a channel that the next call of progressed closes.
+func (m *mirror) nextProgress() <-chan struct{} {
+	if m.progress == nil {
+		m.progress = make(chan struct{})
+	}
+	return m.progress
+}
+
 // progressed wakes the waiting reads, and sets the timer for the next entry that is due.
 func (m *mirror) progressed() {
 	if m.progress != nil {
