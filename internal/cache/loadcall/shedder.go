@@ -3,10 +3,38 @@ package loadcall
 import (
 	"cmp"
 	"slices"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/reqctx"
+	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // DefaultMaxOrphans is the default of Config.MaxOrphanedLoads. It is half of pgx's smallest default pool.
 const DefaultMaxOrphans = 2
+
+// An Audience says who wants the results of a call that readers share.
+type Audience struct {
+	Keys       []localcache.Key   // whose readers wait for the call; distinct
+	KeptUntil  localcache.Instant // a later result cannot be cached, so the call then needs a reader
+	Background bool               // the limit of orphans neither counts nor cancels the call
+}
+
+// A sharedCall is a running call with an Audience. It is no part of Call, because an ended Call stays reachable, and
+// must not keep its request alive.
+type sharedCall struct {
+	Audience
+	nested *nestedTickets // of the Call
+	load   *reqctx.Load
+	slot   *Ticket // nil if the call needs none
+
+	wantedAt   localcache.Instant // when the call queued for its slot, or else began
+	serial     uint64             // orders the calls by their start
+	shedBefore uint64             // shedder.shed when the call began
+	wanted     int                // how many of its keys have readers; at 0 the call may be cancelled
+	expiry     *time.Timer        // cancels the call at KeptUntil if it has no reader; may be nil
+	cancelled  bool
+	wasOrphan  bool
+}
 
 // An advice is what the user should know about the limit of orphans. A shedder gives each at most once.
 type advice uint8
@@ -35,6 +63,50 @@ type shedder struct {
 	exceeded bool          // an orphan was cancelled because of the limit, and not as hopeless
 	coupled  bool          // the loader calls share their queries, so the limit is off
 	advised  bool          // limitMayBeLow was given
+}
+
+func (rc *ReaderCounts) orphanIfUnwanted(c *sharedCall) {
+	if c.wanted > 0 || c.cancelled {
+		return
+	}
+	now := localcache.Now()
+	if now >= c.KeptUntil {
+		c.cancelled = true
+		c.load.Cancel()
+		return
+	}
+	if rc.shedder.isHopeless(c) {
+		rc.shedder.cancel(c)
+		return
+	}
+	if c.KeptUntil != localcache.Never {
+		c.expiry = time.AfterFunc(c.KeptUntil.Sub(now), c.load.Cancel)
+	}
+	if c.Background {
+		return
+	}
+	i, _ := rc.shedder.find(c)
+	rc.shedder.orphans = slices.Insert(rc.shedder.orphans, i, c)
+	c.wasOrphan = true
+}
+
+// adopt takes a loader call off the list of calls without a reader, and stops the timer that would cancel it.
+func (rc *ReaderCounts) adopt(c *sharedCall) {
+	if i, found := rc.shedder.find(c); found {
+		rc.shedder.orphans = slices.Delete(rc.shedder.orphans, i, i+1)
+	}
+	if c.expiry != nil {
+		c.expiry.Stop()
+	}
+}
+
+// enforceLimit cancels the orphans beyond the limit.
+func (rc *ReaderCounts) enforceLimit() {
+	for c := rc.shedder.surplus(); c != nil; c = rc.shedder.surplus() {
+		rc.adopt(c)
+		rc.shedder.cancel(c)
+		rc.shedder.exceeded = true
+	}
 }
 
 // find returns the place of a call among the orphans.
