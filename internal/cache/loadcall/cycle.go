@@ -72,7 +72,8 @@ func (c *Call) cycle() error {
 		keys += fmt.Sprintf(" and %d more", len(c.keys)-1)
 	}
 	config := &c.runner.config
-	return fmt.Errorf("%w: %s of %s in the cache %q %s", errs.ErrLoadCycle, config.function, keys, config.Cache, config.cycle)
+	return fmt.Errorf("%w: %s of %s in the cache %q %s",
+		errs.ErrLoadCycle, config.function, keys, config.Cache, config.cycle)
 }
 
 // visit calls do for each wait of the load's loader, and of all loaders that it waits for. The caller holds waitGraph.

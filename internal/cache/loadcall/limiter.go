@@ -17,7 +17,7 @@ const (
 	Background
 )
 
-// A Limiter enforces MaxConcurrentLoads: each loader call of a cache needs a slot. The zero value has no limit.
+// A Limiter enforces MaxConcurrentLoads: each loader call of a cache needs a slot.
 //
 // A strict limit could deadlock. With one slot:
 //
@@ -27,15 +27,15 @@ const (
 //
 // So nested loads may use the slots of loaders that are blocked in a read. Other loads may not.
 //
-// Background loads leave a quarter of the slots to readers, because only LoadTimeout ends a slow refresh. That share
-// counts only their own slots. If it counted the readers' slots too, a busy cache would never refresh.
+// Background loads leave a quarter of the slots to readers, rounded down, because only LoadTimeout ends a slow refresh.
+// That share counts only their own slots. If it counted the readers' slots too, a busy cache would never refresh.
 //
 // Nested loads go first, because their outer loads have timeouts and may hold slots too. They leave a share to waiting
 // readers, or a job that reads derived values would fail every direct read of their inputs.
 //
 // For the order within one priority, see ticketQueue.
 type Limiter struct {
-	Max int // 0 means no limit
+	Max int // 0 means no limit; the cache must then Request no slot
 
 	mu      sync.Mutex
 	blocked int

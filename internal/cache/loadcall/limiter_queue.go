@@ -92,9 +92,9 @@ func (q *ticketQueue) moveLineToDraw() {
 	}
 }
 
-// lose records that a reader has given up on a ticket, which waits or holds its slot. That reader had time for the
-// loads that were served meanwhile, and for no more. If its own load is slower than those, even the queue that it has
-// passed was too long.
+// lose records that a reader has given up on a ticket. Suppose that 50 slots were handed out since the ticket queued.
+// That reader had time for those loads and for no more, so 51 are too many. If the ticket got its slot behind only 20
+// loads, then its own load is slow, and 21 are already too many.
 //
 // If its loader has read several items in turn, the longest of those waits counts. The last wait is often short, so an
 // unlucky reader would look hurried, and keep up the draw.

@@ -82,9 +82,9 @@ func (rc *ReaderCounts) Leave(ctx context.Context, began localcache.Instant, key
 }
 
 // LeaveAfter removes a reader that has stopped waiting, but protects its loads from cancellation for a while, at most
-// until the deadline of ctx. Unless ctx has ended already, the reader gives up only if its load has no other reader then.
+// until the deadline of ctx. The reader gives up then, if its load has no other reader: see removeLeaving.
 func (rc *ReaderCounts) LeaveAfter(ctx context.Context, while time.Duration, keys ...localcache.Key) {
-	if ctx.Err() != nil {
+	if ctx.Err() != nil { // the answer came too late
 		rc.giveUp(keys)
 	}
 	rc.leave(ctx, while, keys)
@@ -142,15 +142,15 @@ func (rc *ReaderCounts) change(keys []localcache.Key, apply func(*keyCounts)) {
 			switch is := counts.wanted(); {
 			case is && !was:
 				c.wanted++
-				rc.adopt(c)
+				rc.shedder.adopt(c)
 			case was && !is:
 				c.wanted--
-				rc.orphanIfUnwanted(c)
+				rc.shedder.orphanIfUnwanted(c)
 			}
 		}
 		rc.closeIfIdle(key, counts)
 	}
-	rc.enforceLimit()
+	rc.shedder.enforceLimit()
 	if len(rc.byKey) == 0 && len(keys) > keptKeys {
 		rc.byKey = nil // frees the memory of a large batch, because a Go map does not shrink
 	}
@@ -179,12 +179,7 @@ func (rc *ReaderCounts) begin(call *Call, load *reqctx.Load, slot *Ticket, audie
 	c := &sharedCall{Audience: audience, nested: &call.nested, load: load, slot: slot}
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
-	c.serial, c.shedBefore = rc.shedder.begun, rc.shedder.shed
-	rc.shedder.begun++
-	c.wantedAt = localcache.Now()
-	if c.slot.Waited() {
-		c.wantedAt = c.slot.queuedAt
-	}
+	rc.shedder.begin(c)
 	for _, key := range c.Keys {
 		counts := rc.open(key)
 		counts.calls = append(counts.calls, c)
@@ -193,12 +188,12 @@ func (rc *ReaderCounts) begin(call *Call, load *reqctx.Load, slot *Ticket, audie
 			c.wanted++
 		}
 	}
-	rc.orphanIfUnwanted(c)
-	rc.enforceLimit()
+	rc.shedder.orphanIfUnwanted(c)
+	rc.shedder.enforceLimit()
 	return c
 }
 
-// end records that a call has returned. It does nothing for nil. For the other parameters, see shedder.judge.
+// end records that a call has returned. It does nothing for nil. For the other parameters, see shedder.end.
 func (rc *ReaderCounts) end(c *sharedCall, succeeded, cancelledFromOutside bool) advice {
 	if c == nil {
 		return noAdvice
@@ -210,8 +205,7 @@ func (rc *ReaderCounts) end(c *sharedCall, succeeded, cancelledFromOutside bool)
 		counts.calls = slices.DeleteFunc(counts.calls, func(other *sharedCall) bool { return other == c })
 		rc.closeIfIdle(key, counts)
 	}
-	rc.adopt(c)
-	return rc.shedder.judge(c, succeeded, cancelledFromOutside)
+	return rc.shedder.end(c, succeeded, cancelledFromOutside)
 }
 
 // Shed returns how many orphans were cancelled as hopeless, or because of the limit.

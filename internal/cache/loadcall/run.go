@@ -14,12 +14,14 @@ import (
 
 // A Job describes one call.
 type Job struct {
-	Function func(ctx context.Context, call *Call, keys []string) []Result // runs on its own goroutine, which may outlast Run
-	Origin   reqctx.Origin                                                 // supplies the context values
-	Keys     []string                                                      // distinct; Function returns a result for each
-	Claims   []*Claim                                                      // what the readers of those keys wait for
-	Slot     *Ticket                                                       // which the job holds; nil if it needs none
-	Audience Audience                                                      // zero for a call that no other reader shares
+	// Function returns a result for each key. It runs on its own goroutine, which may outlast Run.
+	Function func(ctx context.Context, call *Call, keys []string) []Result
+
+	Origin   reqctx.Origin // supplies the context values
+	Keys     []string      // distinct
+	Claims   []*Claim      // what the readers of those keys wait for
+	Slot     *Ticket       // tells how long the call has queued; may be nil; the cache releases it
+	Audience Audience      // zero for a call that no other reader shares
 
 	CancelAfter time.Duration      // cancels the call before its timeout; 0 means never
 	KeepAliveAt localcache.Instant // when to call Config.KeepAlive first, if the call still runs; 0 means never
@@ -45,7 +47,7 @@ type Outcome struct {
 	Discarded bool
 
 	Results []Result // in the order of Job.Keys
-	Refused bool     // the call would have closed a cycle, and all results have that error
+	Refused bool     // the function was not called, and all results are an ErrLoadCycle
 	Overdue bool     // the deadline has passed, so a value may be incomplete
 
 	Stale         *Staleness              // the first stale value that the function has read, or nil
@@ -94,7 +96,8 @@ func (r *Runner) Run(worker context.Context, job Job, prepare func(context.Conte
 	}
 	deadline, _ := ctx.Deadline()
 	return Outcome{
-		Results: results, Overdue: time.Until(deadline) <= 0, Stale: call.stale.Load(), TTLLimits: call.TTLLimits.Take(),
+		Results: results, Overdue: time.Until(deadline) <= 0,
+		Stale: call.stale.Load(), TTLLimits: call.TTLLimits.Take(),
 		InTransaction: load.InTransaction(), Owner: load.Owner(),
 	}
 }

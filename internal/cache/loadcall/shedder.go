@@ -42,7 +42,7 @@ type advice uint8
 const (
 	noAdvice      advice = iota
 	limitMayBeLow        // an orphan has succeeded after others were cancelled, which may also have been only slow
-	limitIsOff           // the loader calls share their queries: see shedder.judge
+	limitIsOff           // the loader calls share their queries: see shedder.end
 )
 
 // A shedder chooses which orphans to cancel. An orphan is a loader call whose readers have all left. Without a limit,
@@ -52,7 +52,7 @@ const (
 //  2. Readers time out, but their loads keep their connections, or their places in the pool's queue.
 //  3. Each new load waits behind those orphans, so its reader times out too.
 //
-// The orphans that began first go on, so that slow items still reach the cache.
+// The orphans that began first go on, so that slow items still reach the cache. ReaderCounts.mu guards a shedder.
 type shedder struct {
 	limit int      // how many orphans may run
 	slots *Limiter // orphans leave one of its slots free
@@ -65,7 +65,17 @@ type shedder struct {
 	advised  bool          // limitMayBeLow was given
 }
 
-func (rc *ReaderCounts) orphanIfUnwanted(c *sharedCall) {
+// begin records the start of a call.
+func (s *shedder) begin(c *sharedCall) {
+	c.serial, c.shedBefore, c.wantedAt = s.begun, s.shed, localcache.Now()
+	s.begun++
+	if c.slot.Waited() {
+		c.wantedAt = c.slot.queuedAt
+	}
+}
+
+// orphanIfUnwanted cancels a call without a reader, or lists it as an orphan.
+func (s *shedder) orphanIfUnwanted(c *sharedCall) {
 	if c.wanted > 0 || c.cancelled {
 		return
 	}
@@ -75,8 +85,8 @@ func (rc *ReaderCounts) orphanIfUnwanted(c *sharedCall) {
 		c.load.Cancel()
 		return
 	}
-	if rc.shedder.isHopeless(c) {
-		rc.shedder.cancel(c)
+	if s.isHopeless(c) {
+		s.cancel(c)
 		return
 	}
 	if c.KeptUntil != localcache.Never {
@@ -85,15 +95,15 @@ func (rc *ReaderCounts) orphanIfUnwanted(c *sharedCall) {
 	if c.Background {
 		return
 	}
-	i, _ := rc.shedder.find(c)
-	rc.shedder.orphans = slices.Insert(rc.shedder.orphans, i, c)
+	i, _ := s.find(c)
+	s.orphans = slices.Insert(s.orphans, i, c)
 	c.wasOrphan = true
 }
 
 // adopt takes a loader call off the list of calls without a reader, and stops the timer that would cancel it.
-func (rc *ReaderCounts) adopt(c *sharedCall) {
-	if i, found := rc.shedder.find(c); found {
-		rc.shedder.orphans = slices.Delete(rc.shedder.orphans, i, i+1)
+func (s *shedder) adopt(c *sharedCall) {
+	if i, found := s.find(c); found {
+		s.orphans = slices.Delete(s.orphans, i, i+1)
 	}
 	if c.expiry != nil {
 		c.expiry.Stop()
@@ -101,11 +111,11 @@ func (rc *ReaderCounts) adopt(c *sharedCall) {
 }
 
 // enforceLimit cancels the orphans beyond the limit.
-func (rc *ReaderCounts) enforceLimit() {
-	for c := rc.shedder.surplus(); c != nil; c = rc.shedder.surplus() {
-		rc.adopt(c)
-		rc.shedder.cancel(c)
-		rc.shedder.exceeded = true
+func (s *shedder) enforceLimit() {
+	for c := s.surplus(); c != nil; c = s.surplus() {
+		s.adopt(c)
+		s.cancel(c)
+		s.exceeded = true
 	}
 }
 
@@ -133,7 +143,8 @@ func (s *shedder) surplus() *sharedCall {
 //
 // A user who has raised the limit has said that loads outlast their readers, so no call is hopeless then.
 func (s *shedder) isHopeless(c *sharedCall) bool {
-	if c.Background || s.coupled || s.limit > DefaultMaxOrphans {
+	limitIsRaised := s.limit > DefaultMaxOrphans
+	if c.Background || s.coupled || limitIsRaised {
 		return false
 	}
 	return c.slot.isLate(c.wantedAt) || c.nested.oldest().isLate(c.wantedAt)
@@ -145,7 +156,7 @@ func (s *shedder) cancel(c *sharedCall) {
 	c.load.Cancel()
 }
 
-// judge records the end of a call, and returns any advice. cancelledFromOutside means that the loader has returned the
+// end records the end of a call, and returns any advice. cancelledFromOutside means that the loader has returned the
 // cancellation of an unknown context.
 //
 // It turns the limit off for good if a cancellation has probably failed this call too:
@@ -153,7 +164,8 @@ func (s *shedder) cancel(c *sharedCall) {
 //  1. Loads A and B share one query through a singleflight or a dataloader. The query has the context of A.
 //  2. The limit cancels A, which has no reader.
 //  3. B fails too, although its reader still waits.
-func (s *shedder) judge(c *sharedCall, succeeded, cancelledFromOutside bool) advice {
+func (s *shedder) end(c *sharedCall, succeeded, cancelledFromOutside bool) advice {
+	s.adopt(c)
 	metCancellation := s.shed > c.shedBefore
 	wasOnlySlow := succeeded && c.wasOrphan && !c.cancelled
 	switch {
