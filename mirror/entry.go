@@ -1,14 +1,28 @@
 package mirror
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
 
+	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
+
+// A lifecycle says whether a mirror has a copy. New, an overflow and Close drop the copy. Except after Close, the start
+// of a scan then clears dropped, and its commit clears broken.
+type lifecycle struct {
+	broken    error              // why reads cannot use the copy: an ErrTooLarge or an ErrClosed
+	dropped   bool               // the copy is empty, and changes are ignored
+	emptied   localcache.Instant // when the mirror was created, or its copy last discarded
+	loaded    bool               // a scan has covered all slots
+	published bool               // New has returned the mirror
+}
+
+func (l *lifecycle) isClosed() bool { return errors.Is(l.broken, errs.ErrClosed) }
 
 // An entry is the last state that was read for a key. An absent key has an entry only while it waits to be read again:
 // see mark. The value follows the entry in memory: see newEntry.

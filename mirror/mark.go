@@ -32,22 +32,14 @@ type mark struct {
 	err    error // why the last read of the key failed
 }
 
-// A phase says what a mark waits for. Only these calls change it:
-//
-//	from      call                                  to
-//	any       enqueue, after a change of the key    queued
-//	queued    drain                                 reading
-//	reading   apply                                 no mark
-//	reading   park, after a failure or a lease      parked
-//	parked    expire, when the pause is over        queued
-//	no mark   expire, when the TTL may be over      expiring
-//	expiring  expire, when it is certainly over     no mark, and no entry
+// A phase says what a mark waits for. A changed key is queued, then reading, and then loses its mark in apply. After a
+// failure or a lease, it is parked instead, and later queued again. Another change queues a key in any phase.
 type phase uint8
 
 const (
-	queued   phase = iota // waits for the next batch
-	reading               // is in the running batch, and has not changed since that began
-	parked                // is read again when it is due
+	queued   phase = iota // waits for the next drain
+	reading               // the running drain reads it, and it has not changed since that began
+	parked                // is queued when it is due; also the phase of a new mark, until its creator sets one
 	expiring              // expires at some time within the round trip that read its TTL
 )
 
@@ -55,7 +47,7 @@ const (
 type changes struct {
 	marks    map[string]*mark
 	marked   uint64   // how often a key has been marked; it numbers the marks
-	queue    []string // the keys of the next batch
+	queue    []string // the keys of the next drain
 	batch    []string // the Redis keys that run is reading
 	backlog  int64    // memory of the new keys that wait to be read: see minBacklog
 	schedule schedule

@@ -27,17 +27,12 @@ type Stats struct {
 	Err         error         // why the mirror is out of sync or reads fail, or nil
 }
 
-// status has what a mirror reports in its Stats and in Client.Health.
+// status has what a mirror only reports, in its Stats and in Client.Health.
 type status struct {
-	broken    error              // an ErrTooLarge until the next complete scan, or an ErrClosed
-	dropped   bool               // the copy was discarded, so changes are ignored until the next scan begins
-	emptied   localcache.Instant // when the mirror was created, or its copy last discarded
-	loaded    bool               // a scan has covered all slots
-	published bool               // New has returned the mirror
-	failure   error              // the error of the last read that failed
-	failedAt  localcache.Instant
-	volatile  int // present keys with a TTL
-	stats     Stats
+	failure  error // the error of the last read that failed
+	failedAt localcache.Instant
+	volatile int // present keys with a TTL
+	stats    Stats
 }
 
 // Stats returns the current statistics. It does not use the network.

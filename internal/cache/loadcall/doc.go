@@ -3,7 +3,7 @@
 //  1. A reader that misses joins the [ReaderCounts] of its keys.
 //  2. The cache asks the [Limiter] for a slot, and waits for that [Ticket].
 //  3. [Runner.Run] makes the call. It refuses a cycle, cancels an unwanted call, and abandons a stuck one.
-//  4. The cache releases the ticket, and stores the [Outcome].
+//  4. The cache uses the [Outcome], and releases the ticket.
 //
 // The loader's context carries a [Call], by which a cache recognizes the loader's own, nested reads.
 //

@@ -25,7 +25,7 @@ const (
 //  2. That loader reads B from the same cache, and misses.
 //  3. The load of B waits for the slot, while the loader of A waits for B.
 //
-// So nested loads may use the slots of loaders that are blocked in a read. Other loads may not.
+// So nested loads get one more slot for each loader that is blocked in a read. Other loads do not.
 //
 // Background loads leave a quarter of the slots to readers, rounded down, because only LoadTimeout ends a slow refresh.
 // That share counts only their own slots. If it counted the readers' slots too, a busy cache would never refresh.

@@ -18,6 +18,8 @@ import (
 //   - The result could not be cached.
 //   - There are too many orphans: see shedder.
 //   - It has got its slot too late, and other loads need that slot: see shedder.isHopeless.
+//
+// It also reports the readers to the queue of slots, whose order depends on them: see ticket_readers.go.
 type ReaderCounts struct {
 	mu      sync.Mutex
 	byKey   map[localcache.Key]*keyCounts
@@ -142,7 +144,7 @@ func (rc *ReaderCounts) change(keys []localcache.Key, apply func(*keyCounts)) {
 			switch is := counts.wanted(); {
 			case is && !was:
 				c.wanted++
-				rc.shedder.adopt(c)
+				rc.shedder.unlist(c)
 			case was && !is:
 				c.wanted--
 				rc.shedder.orphanIfUnwanted(c)

@@ -18,7 +18,7 @@ type Runner struct {
 	Slots   Limiter
 	Readers ReaderCounts
 
-	Abandoned atomic.Uint64 // calls that have outlasted their timeout
+	Abandoned atomic.Uint64 // calls that have outlasted their grace
 	Stuck     atomic.Int64  // those that still run
 
 	config   Config

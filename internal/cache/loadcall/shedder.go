@@ -100,8 +100,8 @@ func (s *shedder) orphanIfUnwanted(c *sharedCall) {
 	c.wasOrphan = true
 }
 
-// adopt takes a loader call off the list of calls without a reader, and stops the timer that would cancel it.
-func (s *shedder) adopt(c *sharedCall) {
+// unlist takes a loader call off the list of calls without a reader, and stops the timer that would cancel it.
+func (s *shedder) unlist(c *sharedCall) {
 	if i, found := s.find(c); found {
 		s.orphans = slices.Delete(s.orphans, i, i+1)
 	}
@@ -113,7 +113,7 @@ func (s *shedder) adopt(c *sharedCall) {
 // enforceLimit cancels the orphans beyond the limit.
 func (s *shedder) enforceLimit() {
 	for c := s.surplus(); c != nil; c = s.surplus() {
-		s.adopt(c)
+		s.unlist(c)
 		s.cancel(c)
 		s.exceeded = true
 	}
@@ -165,7 +165,7 @@ func (s *shedder) cancel(c *sharedCall) {
 //  2. The limit cancels A, which has no reader.
 //  3. B fails too, although its reader still waits.
 func (s *shedder) end(c *sharedCall, succeeded, cancelledFromOutside bool) advice {
-	s.adopt(c)
+	s.unlist(c)
 	metCancellation := s.shed > c.shedBefore
 	wasOnlySlow := succeeded && c.wasOrphan && !c.cancelled
 	switch {
