@@ -94,7 +94,7 @@ func (m *mirror) judgeCopy(q *query) verdict {
 func (m *mirror) judgeCovered(q *query, s state) verdict {
 	c, placedAfter := &m.coverage, m.barriers.lastFence
 	// A slot move invalidates only the derived values that exist when it clears L1. A later one could use the copy from
-	// before the move, and nothing would invalidate it. So its read needs a CLUSTER NODES reply from after that clearing.
+	// before the move, and nothing would invalidate it. So its read needs a CLUSTER NODES reply from after that.
 	if q.inputs != nil {
 		placedAfter = max(placedAfter, c.flushed)
 	}
@@ -145,7 +145,7 @@ func (m *mirror) judgeKey(q *query, key string, k *mark) verdict {
 		return m.waitForKey(q, key, k)
 	}
 	if m.isWithinBound(q, k.state) {
-		// A derived value that used the old entry could not be cached. So a Compute waits if the key is being read again.
+		// A derived value that used the old entry could not be cached. So a Compute waits for the new one.
 		if q.prefersCurrent() && q.asOf != 0 && k.err == nil {
 			return m.waitForKey(q, key, k)
 		}

@@ -96,9 +96,10 @@ func (m *mirror) health() (h node.MirrorHealth) {
 	stats, evicts := m.currentStats(), m.evictingPolicy()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	bound := m.node.MaxStaleness
+	bound, whole := m.node.MaxStaleness, m.coverage.whole()
 	h.Unloaded = m.published && !m.loaded
-	h.Answers = m.broken == nil && m.coverage.whole().passed >= m.barriers.atFlush && m.coverage.whole().asOf >= localcache.Now().Add(-max(bound, m.staleLimit))
+	oldestAllowed := localcache.Now().Add(-max(bound, m.staleLimit))
+	h.Answers = m.broken == nil && whole.passed >= m.barriers.atFlush && whole.asOf >= oldestAllowed
 	switch {
 	case !m.published:
 	case !m.loaded:

@@ -23,6 +23,7 @@ const (
 	maxStuck = 1000
 )
 
+// abandonedLogs is no field of Kind, so that the test of the manual finds its messages.
 var abandonedLogs = map[*Kind]string{
 	Loader:  "nearcache: a loader did not return after Config.LoadTimeout and was abandoned: make it obey its context",
 	Compute: "nearcache: Compute did not return after Config.Timeout and was abandoned: make it obey its context",

@@ -57,7 +57,8 @@ type Outcome struct {
 }
 
 // Run makes one call, and waits until it has returned or is abandoned. A function that panics or hangs only fails its
-// keys. Its context ends with worker at the latest. Run first calls prepare, which adds values to that context.
+// keys. Its context ends with worker at the latest. Run first calls prepare, which may add values and a span to that
+// context, and set the exported fields of the Call.
 func (r *Runner) Run(worker context.Context, job Job, prepare func(context.Context, *Call) context.Context) Outcome {
 	ctx, load := r.config.Contexts.NewLoad(worker, job.Origin)
 	defer load.End()

@@ -30,7 +30,7 @@ func (t *Ticket) stopFollowing() {
 }
 
 // addTicket makes t the ticket of those keys that have none. One ticket is enough, because the key's other flights
-// share its load.
+// share its load. Even without keys, change enforces the limit of orphans, which a waiting ticket can lower.
 func (rc *ReaderCounts) addTicket(t *Ticket, keys []localcache.Key) (remove func()) {
 	rc.change(keys, func(counts *keyCounts) {
 		if counts.ticket == nil {

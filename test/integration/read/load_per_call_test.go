@@ -399,7 +399,7 @@ func TestReadWithoutALoaderDoesNotSplitABatch(t *testing.T) {
 		time.Sleep(time.Millisecond / 2)
 
 		var queries [][]string
-		page, err := cache.GetManyFunc(t.Context(), keys, func(_ context.Context, keys []string) (map[string]string, error) {
+		load := func(_ context.Context, keys []string) (map[string]string, error) {
 			queries = append(queries, keys)
 			time.Sleep(600 * time.Millisecond)
 			rows := make(map[string]string)
@@ -407,7 +407,8 @@ func TestReadWithoutALoaderDoesNotSplitABatch(t *testing.T) {
 				rows[key] = "row"
 			}
 			return rows, nil
-		})
+		}
+		page, err := cache.GetManyFunc(t.Context(), keys, load)
 		<-without
 		if err != nil || len(page) != len(keys) || len(queries) != 1 {
 			t.Errorf("got %d rows and the error %v from the queries %v, want all rows from one", len(page), err, queries)
