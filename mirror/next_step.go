@@ -24,11 +24,10 @@ const (
 
 // A verdict is the result of one attempt. The zero verdict means that the answer is current.
 type verdict struct {
-	next     nextStep
-	err      error           // why the mirror cannot answer now
-	age      time.Duration   // of a stale answer, or 0
-	old      bool            // the answer is within the staleness bound, but a key may have changed
-	progress <-chan struct{} // closed at the mirror's next progress; nil if the read finishes
+	next nextStep
+	old  bool          // the answer is within the staleness bound, but a key may have changed
+	age  time.Duration // of a stale answer, or 0
+	err  error         // why the mirror cannot answer now
 }
 
 // then returns the verdict of an answer that has passed v, and then met next.
