@@ -1,9 +1,11 @@
 package outage_test
 
 import (
+	"errors"
 	"fmt"
 	"runtime"
 	"testing"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
@@ -58,33 +60,45 @@ func TestRefill(t *testing.T) {
 			t.Fatalf("L1 holds %d items", held)
 		}
 		asked := Calls(t, server, "mget")
-		proxy.RefuseLinks(true)
-		AwaitDown(t, client)
-		server.Do(t, "SET", Prefix+"0", `{"Y": -1}`)
-		server.Do(t, "DEL", Prefix+"1")
-		proxy.RefuseLinks(false)
-		Eventually(t, "all are read again", func() bool { return client.Stats().Losses.Refilled == items-1 })
+		duringALoss := func(command ...string) {
+			proxy.RefuseLinks(true)
+			AwaitDown(t, client)
+			server.Do(t, command...)
+			proxy.RefuseLinks(false)
+		}
+		duringALoss("SET", Prefix+"0", `{"Y": -1}`)
+		Eventually(t, "all are read again", func() bool { return client.Stats().Losses.Refilled == items })
 		if got := Calls(t, server, "mget") - asked; got > items/100 {
 			t.Errorf("%d round trips", got)
 		}
 		hits := StatsOf(client).LocalHits
 		for i, key := range keys {
-			switch i {
-			case 0:
+			if i == 0 {
 				i = -1
-			case 1:
-				continue
 			}
 			if value := Get(t, cache, key, nearcache.Fresh()); value.Y != i {
 				t.Fatalf("%s: %+v", key, value)
 			}
 		}
-		if got := StatsOf(client).LocalHits - hits; got != items-1 {
-			t.Errorf("L1 answers %d of %d", got, items-1)
+		if got := StatsOf(client).LocalHits - hits; got != items {
+			t.Errorf("L1 answers %d of %d", got, items)
 		}
-		Eventually(t, "L1 has nothing of what Redis no longer holds", func() bool { return client.Stats().Local.Items == items-1 })
-		if got, want := client.Stats().Losses, (nearcache.LossStats{Lost: items, Refilled: items - 1}); got != want {
+		if got, want := client.Stats().Losses, (nearcache.LossStats{Lost: items, Refilled: items}); got != want {
 			t.Errorf("%+v, want %+v", got, want)
+		}
+
+		// The eviction of a deleted key also ends the tokens of the few keys in its stripe, which depends on the hash seed.
+		const others, neighbors = items - 1, 5
+		duringALoss("DEL", Prefix+"1")
+		Eventually(t, "the others are read again", func() bool {
+			return client.Stats().Losses.Refilled >= items+others-neighbors
+		})
+		time.Sleep(time.Second)
+		if s := client.Stats(); s.Local.Items > others || s.Losses.Refilled > items+others {
+			t.Errorf("L1 holds %d items after %+v, although Redis has only %d", s.Local.Items, s.Losses, others)
+		}
+		if _, err := cache.Get(t.Context(), "1"); !errors.Is(err, nearcache.ErrNotFound) {
+			t.Errorf("the deleted key: %v", err)
 		}
 	})
 }
