@@ -635,7 +635,7 @@ func TestEventsOfARelay(t *testing.T) {
 	eventually(t, "the failure is counted", func() bool { return n.value("nearcache.source.failures") > 0 })
 
 	other := extension.RelayClientOf(n.Client).Join()
-	other.SetStatus(relay.Status{Oldest: time.Now().Add(-time.Minute), Unclaimed: 2, Problems: []string{"a trigger is missing"}})
+	other.SetStatus(relay.Status{Oldest: time.Now().Add(-time.Minute), Unclaimed: 2, Problems: []string{"a trigger is missing"}}, 0)
 	if age, unclaimed, problems := n.value("nearcache.source.age"), n.value("nearcache.source.unclaimed"), n.value("nearcache.source.problems"); age < 60 || unclaimed != 2 || problems != 1 {
 		t.Errorf("the oldest change is %v s old, %v are unclaimed, and there are %v problems", age, unclaimed, problems)
 	}
