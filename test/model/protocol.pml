@@ -23,8 +23,8 @@
 #ifndef CUTS
 #define CUTS 0       /* connections that break, noticed early or late, with what was under way lost from any point on */
 #endif
-#ifndef RESUMES
-#define RESUMES 1    /* whether the node goes on with what a lost link covered if nothing was missed, and reads it again otherwise */
+#ifndef REFILLS
+#define REFILLS 1    /* whether the node keeps what a lost link covered, and reads it again */
 #endif
 #ifndef FENCES
 #define FENCES 0     /* calls of Fence */
@@ -51,7 +51,7 @@
 #define FRESH   2 /* the same, notBefore being the beginning of the read: linearizable, as there is one copy to read from */
 #define OWN     3 /* a read that begins after a write of this node has returned returns that write or a later one */
 #define FENCED  4 /* a read that begins after a Fence has returned misses no write executed before it was called */
-#define ENDED   5 /* what a lost link or a flush has ended is not served to a read that begins after, unless the next link resumes it */
+#define ENDED   5 /* what a lost link or a flush has ended is not served to a read that begins after */
 #define FILLED  6 /* while the link is up and nothing is on its way, L1 holds nothing servable that is out of date */
 #define ORDERED 7 /* among reads that accept anything, none returns less than one that has ended before, and was asked and answered in one epoch */
 #ifndef ONLY
@@ -69,14 +69,12 @@ bool due, dueAll;             /* what the next broadcast pushes */
 bool dueAtSend;               /* ... which was due when the latest PING was sent */
 bool overdue;                 /* ... which must come before the next PING is processed */
 bool ping;                    /* a PING is on its way or waits */
-byte counted;                 /* the number of changes that the latest PONG has with it */
 chan link = [2] of { mtype }; /* pushes and replies, in order */
 
 /* The node's L1. */
 byte generation;              /* of the key's stripe */
 byte epoch, lastEpoch;        /* of the shard; epoch 0 is none */
 byte asOf;
-byte paused;                  /* the epoch that a loss has interrupted; 0 is none */
 byte kept;                    /* the first epoch of what stays from before a loss although no read gets it; 0 is none */
 byte stored;                  /* the entry of the key; 0 is none */
 typedef Entry { byte value, epoch };
@@ -148,9 +146,9 @@ end:	do
 			fi;
 			due = false; dueAll = false; overdue = false; dueAtSend = false
 		}
-	/* What was due when a PING was sent is pushed before the next PING. A later write may not be, although the PONG counts it. */
+	/* What was due when a PING was sent is pushed before the next PING. A later write may not be. */
 	:: connected && nfull(link) && ping && !overdue ->
-		atomic { ping = false; overdue = dueAtSend; dueAtSend = false; counted = value; link!PONG }
+		atomic { ping = false; overdue = dueAtSend; dueAtSend = false; link!PONG }
 
 	:: cuts > 0 && connected ->
 		d_step { cuts--; connected = false; behind = true; due = false; dueAll = false; ping = false; overdue = false; dueAtSend = false }
@@ -164,50 +162,20 @@ active proctype Link() {
 	byte sent, sentBefore;    /* when the last PING was sent, and the one before */
 	byte fences = FENCES, fenceCalled, fenceLeft;
 	byte neighbours = NEIGHBOURS;
-	byte mark, covered;       /* the changes that the latest answer has counted, and those of which every push has been applied */
-	byte markBefore;          /* the changes that the answer before the latest has counted */
-	bool early;               /* a push has come before the link was live, and nobody was told */
 
 end:	do
 	/* CLIENT TRACKING ON, answered. Epoch and as-of are published in one step. */
 	:: !live && !connected ->
 		sent = value;
-#ifdef MARK_BEFORE_LINK
-		mark = value;
-#endif
 		connected = true;
-#ifndef MARK_BEFORE_LINK
-		mark = (RESUMES -> value : 0);
-#endif
-		if
-		:: atomic { RESUMES && paused != 0 && link?[PUSH] -> link?PUSH; early = true }
-		:: skip
-		fi;
 #ifdef FLUSH_AFTER_RECONNECT
 		asOf = later(sent, asOf);
 #endif
-#ifdef EARLY_PUSH_IGNORED
-		early = false;
-#endif
 		d_step {
-#ifdef RESUMED_AS_OF_LATE
-			asOf = (paused != 0 -> later(value, asOf) : later(sent, asOf));
-#else
 			asOf = later(sent, asOf);
-#endif
 #ifndef FLUSH_BEFORE_RECONNECT
 			lastEpoch++;
-			if
-#ifdef RESUMED_ANYWAY
-			:: paused != 0 ->
-#else
-			:: paused != 0 && mark == covered && !early ->
-#endif
-				epoch = paused; ended = paused - 1; kept = (kept == paused -> 0 : kept)
-			:: else ->
-				epoch = lastEpoch
-			fi;
-			paused = 0; early = false; covered = mark; markBefore = mark;
+			epoch = lastEpoch;
 #endif
 			sentBefore = sent;
 			live = true;
@@ -228,8 +196,7 @@ end:	do
 			epoch = lastEpoch
 #else
 #ifndef FLUSH_AFTER_RECONNECT
-			paused = (RESUMES -> epoch : 0);
-			kept = (RESUMES && kept == 0 -> epoch : kept);
+			kept = (REFILLS && kept == 0 -> epoch : kept);
 			epoch = 0
 #endif
 #endif
@@ -253,17 +220,6 @@ end:	do
 		d_step {
 			link?PONG;
 			waiting = false;
-#ifdef MARK_OF_LAST_ANSWER
-			covered = (RESUMES -> counted : 0);
-#else
-#ifdef MARK_AFTER_ONE_ANSWER
-			covered = mark;
-#else
-			covered = markBefore; /* it was known when the previous PING was sent */
-#endif
-#endif
-			markBefore = (CUTS > 0 -> mark : 0);
-			mark = (RESUMES -> counted : 0); counted = 0;
 #ifdef AS_OF_LAST_REQUEST
 			asOf = later(sent, asOf);
 #else
@@ -416,10 +372,7 @@ look:		/* As-of and epoch in one step, then the entry. */
 		seenEpoch = epoch;
 		seenAsOf = asOf;
 #else
-		atomic {
-			seenAsOf = asOf; seenEpoch = epoch;
-			endedBefore = (endedBefore > ended -> ended : endedBefore) /* a link has resumed meanwhile */
-		};
+		atomic { seenAsOf = asOf; seenEpoch = epoch };
 #endif
 		atomic {
 #ifndef AS_OF_AFTER_LOOKUP
