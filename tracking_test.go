@@ -608,7 +608,7 @@ func TestGuarantee5NoStaleFill(t *testing.T) {
 	}
 	relinked := func(t *testing.T, n *node) {
 		before := n.client.Stats().Link.Epoch
-		KillLinkAndWrite(t, n.server, Prefix+"other", "v") // without a write, the next link may resume the epoch
+		KillLinkAndWrite(t, n.server, Prefix+"other", "v")
 		Eventually(t, "a new epoch", func() bool { return n.client.Health().Ready && n.client.Stats().Link.Epoch > before })
 	}
 	events := []struct {

@@ -7,11 +7,11 @@ import (
 )
 
 // This file handles the loss of a tracking connection. Hold retains the shard's entries without serving them: they are
-// the "kept" entries. The next connection shows whether the server has changed anything meanwhile.
+// the "kept" entries.
 //
-//   - If not, Resume serves the entries again.
-//   - Otherwise Restart begins a new epoch, and Kept and Reread tell the caller which keys to fetch again, hottest
-//     first.
+//   - After the reconnect, Restart begins a new epoch. Kept and Reread tell the caller which keys to fetch again,
+//     hottest first.
+//   - If the missed invalidations are delivered late, as a bus can do, Resume serves the entries again.
 //
 // Until Forget, GetKept serves the kept entries to readers that accept the watermark from before the loss.
 
@@ -41,9 +41,8 @@ func (s *Shard) Doubt() {
 	})
 }
 
-// Resume continues the epoch that Hold or Freeze interrupted. The server must have changed nothing between the last
-// watermark and the new tracking connection, which must have been tracking by asOf. If the epoch has ended, Resume
-// returns false and changes nothing.
+// Resume continues the epoch that Hold or Freeze interrupted. The caller must have applied the invalidations of all
+// writes before asOf, and must lose no later one. If the epoch has ended, Resume returns false and changes nothing.
 func (s *Shard) Resume(asOf Instant) (resumed bool) {
 	s.update(func(row *shardState) {
 		epoch := max(row.heldEpoch, row.epoch)

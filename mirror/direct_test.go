@@ -23,7 +23,6 @@ const timeout = nearcache.DefaultRemoteTimeout
 func (f *fixture) stallScan() {
 	f.redis.Server.Disable("SCAN")
 	f.redis.Cut(memory.Links)
-	f.do("SET", "other:k", "v") // so that the next connection cannot resume
 }
 
 func (f *fixture) refuseLinks() {

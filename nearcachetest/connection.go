@@ -1,7 +1,6 @@
 package nearcachetest
 
 import (
-	"bytes"
 	"errors"
 	"net"
 	"slices"
@@ -116,18 +115,8 @@ func (c *connection) reply(frame []byte) {
 	}
 	c.faults.mu.Lock()
 	defer c.faults.mu.Unlock()
-	if c.link && c.faults.lied {
-		frame = bytes.Replace(frame, changes, notChanges, 1)
-	}
 	c.toClient.add(parcel{data: frame})
 }
-
-// Once a push has been dropped, held or delayed, the proxy hides Redis's change counter from tracking connections. It
-// renames that field of INFO from changes to notChanges, which has the same length. Otherwise:
-//  1. The proxy drops an invalidation, so L1 holds a stale value.
-//  2. The client reconnects, finds the counter unchanged, and concludes that it has missed nothing.
-//  3. The client keeps L1, so the stale value survives the reconnect.
-var changes, notChanges = []byte("rdb_changes_since_last_save:"), []byte("rdb_changes_since_last_lie_:")
 
 // A lane queues the messages of one direction of a proxied connection. faults.mu guards its fields.
 type lane struct {

@@ -204,24 +204,6 @@ func TestCutTakesHeldPushesAlong(t *testing.T) {
 	})
 }
 
-// The same if the link has had the time to believe that it has missed nothing.
-func TestALieEndsWithItsLink(t *testing.T) {
-	withNode(t, func(t *testing.T, n *node) {
-		n.faults.HoldPushes("k:a")
-		n.do(t, "SET", "k:a", "new")
-		n.faults.AwaitHeld(1)
-		time.Sleep(3 * time.Second) // the link asks for the mark of the server, and confirms it
-		n.fence(t)
-		n.reads(t, "a", "old")
-		n.faults.Cut(nearcachetest.Links)
-		eventually(t, "a new link is live", func() bool { return n.client.Stats().Link.Reconnects == 1 })
-		n.reads(t, "a", "new")
-		if resumed := n.client.Stats().Losses.Resumed; resumed != 0 {
-			t.Error("L1 goes on with what it was lied to about")
-		}
-	})
-}
-
 func TestRefuseLinks(t *testing.T) {
 	withNode(t, func(t *testing.T, n *node) {
 		n.faults.RefuseLinks()

@@ -55,8 +55,5 @@ func (tc *trackingConn) deliver(call func(Handler)) {
 
 // mayDeliver reports whether the handler may be called. The caller holds tracker.delivery. Delivery stops once the
 // connection is down, even if fail is still waiting for the lock. A push that arrives before the connection is live is
-// dropped, and recorded in missedPush.
-func (tc *trackingConn) mayDeliver() bool {
-	tc.missedPush = tc.missedPush || !tc.live
-	return tc.live && !tc.isDown()
-}
+// dropped.
+func (tc *trackingConn) mayDeliver() bool { return tc.live && !tc.isDown() }

@@ -33,7 +33,7 @@ type Handler interface {
 	// Lost reports that pushes may be missing, so the handler must stop serving the keys that the connection tracked.
 	// Lost runs on the goroutine that detects the loss, before the loss is logged and before any reconnect. A running
 	// call of Invalidate finishes first. Closing a live tracker calls Lost with [ErrClosed]. The next call after Lost
-	// is Live or Options.Resumed.
+	// is Live.
 	Lost(err error)
 
 	// Confirm advances the watermark: every write acknowledged before asOf has been passed to Invalidate or Flush.

@@ -84,12 +84,12 @@ func (r *recorder) record(c call) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.busy = false
-	begins := c.method == "live" || c.method == "resumed"
+	begins := c.method == "live"
 	if r.live == begins {
 		r.t.Errorf("%v while live is %t", c, r.live)
 	}
 	switch c.method {
-	case "live", "resumed":
+	case "live":
 		r.live = true
 	case "lost":
 		r.live = false

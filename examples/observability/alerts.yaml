@@ -84,7 +84,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has lost its tracking connection to Redis {{ $value | humanize }} times in 15 minutes"
-          description: After each loss, reads go to Redis until L1 has resumed or is refilled.
+          description: After each loss, reads go to Redis until L1 is refilled.
           action: >-
             The log gives a reason for each loss, under "tracking: connection is lost". "EOF" or "reset": the server or a proxy closes the connection, by
             client-output-buffer-limit, timeout or CLIENT KILL; the server's own log says which. "canary": something between node and server swallows

@@ -112,12 +112,10 @@ func (s *Server) shrinkIndexes() {
 	s.mostKeys = len(s.keys)
 }
 
-// removeExpired deletes an expired key. As in Redis, INFO counts that in expired_keys, but not in
-// rdb_changes_since_last_save.
+// removeExpired deletes an expired key. As in Redis, INFO does not count that as a change.
 func (s *Server) removeExpired(p place) {
 	s.remove(p)
 	s.changes--
-	s.expired++
 }
 
 // The replies of PTTL for a key that does not exist, and for a key without a TTL.

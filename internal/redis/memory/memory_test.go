@@ -133,8 +133,8 @@ func TestLivesEnd(t *testing.T) {
 			t.Errorf("%v keys are left, %v", n, err)
 		}
 		info, _ := s.do(t, s.commands, "INFO")
-		if text := info.(string); !strings.Contains(text, "expired_keys:2\r") || !strings.Contains(text, "rdb_changes_since_last_save:3\r") {
-			t.Errorf("INFO does not count 2 expiries and 3 changes:\n%s", text)
+		if text := info.(string); !strings.Contains(text, "rdb_changes_since_last_save:3\r") {
+			t.Errorf("INFO does not count 3 changes:\n%s", text)
 		}
 	}
 	t.Run("memory", func(t *testing.T) {

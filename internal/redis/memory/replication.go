@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"strings"
-	"time"
 )
 
 // replication is the server's position in its stream of changes, as INFO reports it.
@@ -139,6 +138,6 @@ func (s *Server) replace(data Snapshot, position replication) {
 			s.set(i.place, i.value, i.ends)
 		}
 	}
-	s.run, s.started, s.replication = rand.Text(), time.Now(), position
-	s.changes, s.expired, s.evicted = 0, 0, 0
+	s.run, s.replication = rand.Text(), position
+	s.changes, s.evicted = 0, 0
 }

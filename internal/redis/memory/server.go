@@ -21,7 +21,6 @@ type Server struct {
 
 	mu            sync.Mutex
 	run           string // run_id in INFO, by which clients detect a restart
-	started       time.Time
 	replication   replication
 	keys          map[place]*item
 	slots         []*item        // all items; the cursor of SCAN is an index into it
@@ -43,7 +42,6 @@ type Server struct {
 	disabled      map[string]bool
 	dialled       int
 	changes       int
-	expired       int
 	evicted       int
 	full          bool
 	loading       bool
@@ -54,7 +52,7 @@ type Server struct {
 // New returns an empty server.
 func New() *Server {
 	return &Server{
-		run: rand.Text(), started: time.Now(), replication: replication{id: rand.Text()},
+		run: rand.Text(), replication: replication{id: rand.Text()},
 		tracked: make(trackingTable), kept: make(map[string]int),
 		keys: make(map[place]*item), connections: make(map[*connection]struct{}), scripts: make(map[string]script),
 	}

@@ -48,7 +48,6 @@ type modeState struct {
 	mu          sync.Mutex
 	up          bool      // the tracking connection is live, even if the server is degraded
 	connections uint64    // how many tracking connections have been live; also the number of the latest
-	distrusted  bool      // the last connection may have missed writes, so L1 must not reuse its entries
 	watermark   time.Time // the connection's watermark, which L1 does not use while degraded
 	since       time.Time // when the mode last changed, or zero
 	reason      error     // why the mode is not ByTracking
@@ -74,10 +73,9 @@ func (m *modeState) lastChange() (since time.Time, reason error) {
 func (m *modeState) countGap() { m.gaps.Add(1) }
 
 // connected handles a new tracking connection, and reports whether L1 now relies on it. L1 does not if the server is
-// degraded, because the connection must first pass a test write. unchanged means that the server has changed nothing
-// since the previous watermark. L1 then serves its old entries again if it still can, and resumed is true. It cannot if
-// the previous connection may have missed writes.
-func (m *modeState) connected(asOf time.Time, unchanged bool) (protects, resumed bool) {
+// degraded, because the connection must first pass a test write. replayed means that a bus has delivered every
+// invalidation of its outage. L1 then serves its old entries again if it still has them, and resumed is true.
+func (m *modeState) connected(asOf time.Time, replayed bool) (protects, resumed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.up, m.watermark = true, asOf
@@ -86,7 +84,7 @@ func (m *modeState) connected(asOf time.Time, unchanged bool) (protects, resumed
 		m.changed.Give()
 		return false, false
 	}
-	resumed = unchanged && !m.distrusted && m.shard.Resume(localcache.At(asOf))
+	resumed = replayed && m.shard.Resume(localcache.At(asOf))
 	if !resumed {
 		m.countGap()
 		m.shard.Restart(localcache.At(asOf))
@@ -100,19 +98,15 @@ func (m *modeState) connected(asOf time.Time, unchanged bool) (protects, resumed
 func (m *modeState) disconnected(why error, freeze bool) (protected bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	// After a closed connection or a timeout, all pushes up to the watermark are still known to have arrived. Any other
-	// reason, such as a wrong role, casts doubt on them, and sets distrusted below.
-	step := failedStep(why)
 	m.up = false
 	if epoch := m.shard.Epoch(); epoch != 0 {
 		m.lostEpoch.Store(epoch)
 	}
-	m.distrusted = step != dial.StepConnection && step != dial.StepHeartbeat
 	m.changed.Give()
 	switch {
 	case m.degraded():
 		return false
-	case step == dial.StepDoubt: // a push was missed, so the entries may be stale by any amount
+	case failedStep(why) == dial.StepDoubt: // a push was missed, so the entries may be stale by any amount
 		m.shard.Doubt()
 	case freeze:
 		m.shard.Freeze()

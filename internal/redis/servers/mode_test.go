@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -22,14 +21,14 @@ func newModeState(t *testing.T) *modeState {
 	return m
 }
 
-func TestOnlyATrustedConnectionResumes(t *testing.T) {
-	for step, want := range map[string]bool{dial.StepConnection: true, dial.StepHeartbeat: true, dial.StepDoubt: false, dial.StepPrefixes: false} {
+func TestOnlyAReplayResumes(t *testing.T) {
+	for _, replayed := range []bool{false, true} {
 		m := newModeState(t)
-		if m.disconnected(&tracking.LinkError{Step: step, Kind: tracking.ErrLinkDown}, false); m.shard.Live() {
-			t.Errorf("%s: the shard is live without a connection", step)
+		if m.disconnected(tracking.ErrLinkDown, false); m.shard.Live() {
+			t.Error("the shard is live without a connection")
 		}
-		if _, resumed := m.connected(time.Now(), true); resumed != want {
-			t.Errorf("%s: resumed is %t", step, resumed)
+		if _, resumed := m.connected(time.Now(), replayed); resumed != replayed {
+			t.Errorf("replayed is %t, and resumed is %t", replayed, resumed)
 		}
 	}
 }

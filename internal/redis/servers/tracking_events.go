@@ -19,37 +19,29 @@ func (*Tracking) DeadlineOption() string { return "RemoteTimeout" }
 func (t *Tracking) Starvation() *starvation.Detector { return t.pool.Starvation }
 
 // Live implements tracking.Handler.
-func (t *Tracking) Live(asOf time.Time) { t.onLive(asOf, false) }
-
-// Resumed is Live for a server that has changed nothing since the previous tracking connection, so L1 may serve its old
-// entries again.
-func (t *Tracking) Resumed(asOf time.Time) { t.onLive(asOf, true) }
-
-func (t *Tracking) onLive(asOf time.Time, unchanged bool) {
+func (t *Tracking) Live(asOf time.Time) {
 	if t.pool.IsClosed() || t.replicas.follows() {
 		return
 	}
 	t.server.pinned.Live()
-	// If a Fence has begun since the watermark asOf, it has failed during the handshake. L1 must then not serve its old
-	// entries again, because the pushes that the Fence waited for may still be on their way.
-	fenceFailedSince := t.server.LastFence() > localcache.At(asOf)
-	t.connected(asOf, unchanged && !fenceFailedSince)
+	t.connected(asOf, false)
 }
 
-// Subscribed reports that the bus has begun or resumed delivering invalidations. Unlike Live, it does not bind the data
-// connections to the current server process, because a bus says nothing about which server is the primary.
-func (t *Tracking) Subscribed(asOf time.Time, resumed bool) {
+// Subscribed reports that the bus delivers invalidations. replayed means that it has delivered all those of an outage,
+// so L1 may serve its old entries again. Unlike Live, Subscribed does not bind the data connections to the current
+// server process, because a bus says nothing about which server is the primary.
+func (t *Tracking) Subscribed(asOf time.Time, replayed bool) {
 	if !t.pool.IsClosed() {
-		t.connected(asOf, resumed)
+		t.connected(asOf, replayed)
 	}
 }
 
 // connected lets L1 serve and cache the server's keys under a new source of invalidations, unless the server is
 // degraded.
-func (t *Tracking) connected(asOf time.Time, unchanged bool) {
+func (t *Tracking) connected(asOf time.Time, replayed bool) {
 	s := t.server
 	s.markReachable()
-	protects, resumed := s.mode.connected(asOf, unchanged)
+	protects, resumed := s.mode.connected(asOf, replayed)
 	if protects {
 		s.canary.restart()
 		s.pool.Listener.Wake()

@@ -452,6 +452,20 @@ func TestFact06RoleIsPolled(t *testing.T) {
 	})
 }
 
+func TestFact07InfoCountsEvictions(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{})
+	evicted := func() string { return redistest.InfoField(Text(t, server, "INFO", "stats"), "evicted_keys") }
+	server.Do(t, "MSET", Prefix+"deleted", "v", Prefix+"evicted", "v")
+	server.Do(t, "DEL", Prefix+"deleted")
+	if n := evicted(); n != "0" {
+		t.Errorf("evicted_keys is %q after a deletion", n)
+	}
+	server.Do(t, "CONFIG", "SET", "maxmemory-policy", "allkeys-random")
+	server.Do(t, "CONFIG", "SET", "maxmemory", "1")
+	Eventually(t, "the eviction is counted", func() bool { return evicted() == "1" })
+}
+
 func TestFact08LinkIsOfClassNormal(t *testing.T) {
 	t.Parallel()
 

@@ -74,7 +74,6 @@ func TestKeyTrackingPushesOnlyToReaders(t *testing.T) {
 func TestKeyTrackingRefillsAfterAReconnect(t *testing.T) {
 	withKeyTracking(t, noFailSafe, func(t *testing.T, f keyFleet) {
 		f.warm(t)
-		time.Sleep(longer) // BCAST would have confirmed its change counter
 		f.reconnect(t)
 		Eventually(t, "L1 is refilled", func() bool { return InLocal(f.cache, "k") })
 		f.seesNextWrite(t)

@@ -12,32 +12,33 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-// A lost link costs nothing if nothing was written meanwhile. L1 goes on, and is as coherent as before.
+// A node cannot know what it has missed, so it rereads its items even if nothing was written.
 func TestLossOnAQuietServer(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		n := StartNetwork(t, nil)
-		Eventually(t, "L1 resumes", func() bool { // Redis can tell that nothing has changed from a second after its last save on
-			Warm(t, n.Cache, "k", "old")
-			n.Relink(t)
-			return n.Client.Stats().Losses.Resumed > 0 && InLocal(n.Cache, "k") // unless it was just being read again after the loss before
-		})
-		before := StatsOf(n.Client)
-		Want(t, n.Cache, "k", "old")
-		Want(t, n.Cache, "k", "old", nearcache.Fresh())
-		if after := StatsOf(n.Client); after.LocalHits != before.LocalHits+2 {
-			t.Errorf("L1 did not answer: %+v after %+v", after, before)
+		time.Sleep(time.Minute)
+		n.Relink(t)
+		Eventually(t, "the refill", func() bool { return n.Client.Stats().Losses.Refilled == 1 })
+		if losses := n.Client.Stats().Losses; losses != (nearcache.LossStats{Lost: 1, Refilled: 1}) || !InLocal(n.Cache, "k") {
+			t.Errorf("L1 lacks the item, or has kept it: %+v", losses)
 		}
 		n.Write(t, "new")
 		Fence(t, n.Client)
 		Want(t, n.Cache, "k", "new")
+	})
+}
 
-		Warm(t, n.Cache, "k", "new")
-		n.Proxy.RefuseLinks(true)
-		AwaitDown(t, n.Client)
-		n.Write(t, "newer")
-		n.Proxy.RefuseLinks(false)
-		AwaitReady(t, n.Client)
-		Want(t, n.Cache, "k", "newer")
+// INFO costs Redis many times as much as a heartbeat.
+func TestIdleNodeSeldomSendsInfo(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		Open(t, OptionsFor(server))
+		time.Sleep(time.Minute)
+		infos, roles := Calls(t, server, "info"), Calls(t, server, "role")
+		time.Sleep(time.Minute)
+		if infos, roles = Calls(t, server, "info")-infos, Calls(t, server, "role")-roles; infos >= roles/10 {
+			t.Errorf("%d INFO commands beside %d heartbeats", infos, roles)
+		}
 	})
 }
 

@@ -87,7 +87,6 @@ func (n *node) loseL1(t *testing.T, starved bool) {
 	n.redis.DelayReplies(200 * ms)
 	n.redis.Refuse(memory.Links)
 	n.redis.Cut(memory.Links)
-	n.redis.Do(t, "SET", Prefix+"other", "new") // so that L1 cannot resume
 	n.redis.Refuse(memory.None)
 }
 
