@@ -15,16 +15,15 @@ func TestALeaseNamesItsHolder(t *testing.T) {
 	if got := HolderOf("a.b:42", lease); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	// Older releases read a lease with these three functions.
 	if !isLease(lease) || IsWriteMarker(lease) || LeaseTrace(lease) != traceParent {
-		t.Errorf("an older release would misread %q", lease)
+		t.Errorf("the holder hides the kind or the trace of %q", lease)
 	}
 }
 
 func TestALeaseWithoutAHolderIsSilent(t *testing.T) {
 	t.Parallel()
 	for name, lease := range map[string]string{
-		"an older release":  "\x00nearcache\x00lease\x00JBSWY3DPEHPK3PXPJBSWY3DPEH",
+		"no holder":         "\x00nearcache\x00lease\x00JBSWY3DPEHPK3PXPJBSWY3DPEH",
 		"with a trace":      "\x00nearcache\x00lease\x00JBSWY3DPEHPK3PXPJBSWY3DPEH\x00a.b.1.2.3",
 		"too long a prefix": leasePrefix + "R.NODE.99.1.6000",
 		"a negative number": leasePrefix + "R.NODE.-1.1.6000",

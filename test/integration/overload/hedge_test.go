@@ -112,7 +112,7 @@ func TestReaderWaitsOnlyBehindABatchOfItsOwnSize(t *testing.T) {
 	}
 }
 
-// The lease of an older release names no holder, so its slow load looks like a dead one.
+// The lease names no holder, so its slow load looks like a dead one.
 func TestFailedHedgedLoadLeavesTheFirstOne(t *testing.T) {
 	for name, scoped := range map[string]bool{"shared": false, "RequestScoped": true} {
 		RunVirtual(t, name, func(t *testing.T) {
