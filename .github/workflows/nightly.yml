@@ -16,7 +16,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # the tree is compared with the releases
+          fetch-depth: 0 # the tree is compared with the last release
       - uses: actions/setup-go@v6
         with:
           go-version-file: go.mod

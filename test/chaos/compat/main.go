@@ -1,4 +1,4 @@
-// Command compat lets nodes of each release and of the working tree run side by side, as during a rollout, and judges what they read.
+// Command compat lets nodes of the last release and of the working tree run side by side, as during a rollout, and judges what they read.
 //
 //	make compat DURATION=1m
 //
@@ -15,7 +15,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -24,19 +23,17 @@ import (
 )
 
 func main() {
+	released := flag.String("released", "", "the program of a node of the release")
 	current := flag.String("current", "", "the program of a node of the working tree")
-	duration := flag.Duration("duration", time.Minute, "how long nodes run side by side, for all releases together")
+	duration := flag.Duration("duration", time.Minute, "how long the nodes run side by side")
 	flag.Parse()
-	if *current == "" || flag.NArg() == 0 {
-		fmt.Fprintln(os.Stderr, "usage: compat -current PROGRAM RELEASED_PROGRAM...: scripts/compat builds the programs of the nodes")
+	if *released == "" || *current == "" {
+		fmt.Fprintln(os.Stderr, "usage: compat -released PROGRAM -current PROGRAM: scripts/compat builds both")
 		os.Exit(2)
 	}
-	for _, released := range flag.Args() {
-		fmt.Println("with", filepath.Base(filepath.Dir(released)))
-		if err := run(context.Background(), released, *current, *duration/time.Duration(flag.NArg())); err != nil {
-			fmt.Fprintln(os.Stderr, "compat:", err)
-			os.Exit(1)
-		}
+	if err := run(context.Background(), *released, *current, *duration); err != nil {
+		fmt.Fprintln(os.Stderr, "compat:", err)
+		os.Exit(1)
 	}
 }
 
@@ -73,13 +70,8 @@ func shareBeats(ctx context.Context, setup pipe.Setup, programs map[string]strin
 			return failed
 		}
 		defer func() { err = errors.Join(err, m.close()) }()
-		can, failed := m.awaitFollowing(ctx)
-		if failed != nil {
-			return failed
-		}
-		if !can {
-			fmt.Printf("the %s node has no FollowReplicas, and follows the primary\n", name)
-			return nil
+		if err := m.awaitFollowing(ctx); err != nil {
+			return err
 		}
 	}
 	fmt.Printf("the %s node follows a replica by the beats of the %s one\n", reader, writer)

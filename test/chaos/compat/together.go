@@ -68,7 +68,7 @@ func together(ctx context.Context, server *redistest.Server, following pipe.Setu
 		f.members = append(f.members, m)
 	}
 	for _, m := range f.members[3:] {
-		if _, err := m.awaitFollowing(ctx); err != nil {
+		if err := m.awaitFollowing(ctx); err != nil {
 			return err
 		}
 	}

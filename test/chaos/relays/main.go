@@ -1,7 +1,7 @@
 // Command relays checks that the relays of package source/postgres recover from an event while the writes go on.
 // scripts/relays builds and runs it, and test/chaos/README.md lists its rules.
 //
-//	relays [-event NAME,…] [-lenient] PROGRAM…
+//	relays [-event NAME,…] PROGRAM…
 //
 // Each PROGRAM is a build of test/chaos/compat/relay, and runs one node.
 package main
@@ -22,15 +22,14 @@ const (
 
 func main() {
 	names := flag.String("event", "", "the events, with commas; default all")
-	lenient := flag.Bool("lenient", false, "set no limits for the writes during an event, because releases miss them")
 	flag.Parse()
-	if err := run(context.Background(), *names, *lenient, flag.Args()); err != nil {
+	if err := run(context.Background(), *names, flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "relays:", err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context, names string, lenient bool, programs []string) (err error) {
+func run(ctx context.Context, names string, programs []string) (err error) {
 	chosen, err := eventsNamed(names)
 	if err != nil {
 		return err
@@ -50,9 +49,6 @@ func run(ctx context.Context, names string, lenient bool, programs []string) (er
 	fmt.Printf("%-14s %v\n", "before", before)
 	var failures []error
 	for _, e := range chosen {
-		if lenient {
-			e.judge = nil
-		}
 		if err := f.undergo(ctx, e, before); err != nil {
 			failures = append(failures, fmt.Errorf("%s: %w", e.name, err))
 		}

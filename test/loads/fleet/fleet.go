@@ -1,7 +1,7 @@
 // Package fleet runs a service in virtual time, on the library or on plain cache-aside.
 //
 // The command test/loads copies this package into each release. So the package imports only package service and the
-// library's public API, and only what the oldest compared release has. It uses one value type, because each instance
+// library's public API, and only what the last release has. It uses one value type, because each instance
 // of the generic cache takes seconds to compile.
 package fleet
 

@@ -16,8 +16,8 @@ func Lines(from io.Reader) *bufio.Scanner {
 // A Setup is the first line that a node is told.
 type Setup struct {
 	Redis    string // address
-	Replica  string // the address of a replica to follow, if the release can; "" for none
-	Tracking int    // a nearcache.TrackingPolicy, whose later constants the releases lack
+	Replica  string // the address of a replica to follow; "" for none
+	Tracking int    // a nearcache.TrackingPolicy
 }
 
 // The caches of a node.
@@ -47,7 +47,7 @@ const (
 	Delete     = "delete"
 	Invalidate = "invalidate" // the tag of the key
 	Faults     = "faults"     // the value describes what the cache's bus lost or did not understand, or is ""
-	Follows    = "follows"    // the value is the replica that the node follows, or ""; it is absent if the release cannot follow one
+	Follows    = "follows"    // the value is the replica that the node follows, or ""
 )
 
 // A Request asks for one operation.

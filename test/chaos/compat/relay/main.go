@@ -4,7 +4,7 @@
 //	relay DATABASE SERVER=LINK…
 //
 // DATABASE is the URL of PostgreSQL. The node reaches each server of a Redis cluster through that server's link.
-// The command is also compiled against releases, so it may use only the API that those have.
+// The command is also compiled against the last release, so it may use only the API of that release.
 package main
 
 import (
