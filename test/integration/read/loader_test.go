@@ -174,18 +174,17 @@ func TestLoaderThatReturnsNil(t *testing.T) {
 	server := redistest.Start(t, redistest.Config{})
 	client := Open(t, OptionsFor(server))
 	type item struct{ Name string }
-	refused := func(t *testing.T, err error) {
+	missing := func(t *testing.T, err error) {
 		t.Helper()
-		if !errors.Is(err, nearcache.ErrInvalidValue) {
-			t.Fatalf("%v", err)
+		if !errors.Is(err, nearcache.ErrNotFound) {
+			t.Fatalf("got %v, want ErrNotFound", err)
 		}
-		Mentions(t, err, "nil", "ErrNotFound")
 	}
 
 	pointers := NewCache(t, client, nearcache.Config[*item]{Name: "pointers", Prefix: Prefix + "p:",
 		Load: func(context.Context, string) (*item, error) { return nil, nil }})
 	_, err := pointers.Get(t.Context(), "k")
-	refused(t, err)
+	missing(t, err)
 
 	nothing := nearcache.Codec[any]{
 		Encode: func(any) ([]byte, error) { return nil, errors.New("nothing is to be stored") },
@@ -194,12 +193,12 @@ func TestLoaderThatReturnsNil(t *testing.T) {
 	interfaces := NewCache(t, client, nearcache.Config[any]{Name: "interfaces", Prefix: Prefix + "i:", Codec: nothing,
 		Load: func(context.Context, string) (any, error) { return nil, nil }})
 	_, err = interfaces.Get(t.Context(), "k")
-	refused(t, err)
+	missing(t, err)
 
 	typed := NewCache(t, client, nearcache.Config[any]{Name: "typed", Prefix: Prefix + "t:", Codec: nothing,
 		Load: func(context.Context, string) (any, error) { return (*time.Location)(nil), nil }})
 	_, err = typed.Get(t.Context(), "k")
-	refused(t, err)
+	missing(t, err)
 
 	// An empty slice or map is a value, also a nil one.
 	slices := NewCache(t, client, nearcache.Config[[]string]{Name: "slices", Prefix: Prefix + "s:",
