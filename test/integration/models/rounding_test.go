@@ -74,7 +74,7 @@ func TestUpdateRefusesRoundingNearJSONMethods(t *testing.T) {
 		server := StartMemory(t)
 		config := nearcache.Config[option[any]]{Version: "2", Store: new(table[option[any]]).config().Store}
 		writer := NewCache(t, Open(t, OptionsFor(server)), config)
-		updater := NewCache(t, Open(t, OptionsFor(server)), config) // it has logged no loss
+		updater := NewCache(t, Open(t, OptionsFor(server)), config)
 		Check(t, writer.Set(t.Context(), "1", option[any]{int64(1<<53 + 1)}))
 		keep := func(o option[any], _ bool) (option[any], error) { return o, nil }
 		Mentions(t, errorOf(updater.Update(t.Context(), "1", keep)), "large number")

@@ -24,7 +24,7 @@ func TestTypesThatWouldComeBackEmptyAreRefused(t *testing.T) {
 		Mentions(t, refusalOf[struct{ name string }](t), "export")
 		Check(t, refusalOf[*map[string]struct{}](t))
 		Check(t, refusalOf[*[]netip.Addr](t))
-		Check(t, refusalOf[struct{ Optional *opaque[string] }](t))
+		Mentions(t, refusalOf[struct{ Optional *opaque[string] }](t), ".Optional", "proto.Marshal")
 	})
 }
 
@@ -35,7 +35,7 @@ func refusalOf[V any](t *testing.T) error {
 func TestNestedOpaqueMessageIsNeverStoredEmpty(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		message := &opaque[string]{xxx_hidden_Name: "Ada"}
-		wantUnstored(t, struct{ Account *opaque[string] }{message}, nearcache.Codec[struct{ Account *opaque[string] }]{})
+		wantUnstored(t, struct{ Account *opaque[string] }{message}, nearcache.JSON[struct{ Account *opaque[string] }]())
 		wantUnstored(t, []any{message}, nearcache.Codec[[]any]{})
 		wantUnstored(t, message, nearcache.JSON[*opaque[string]]())
 	})
