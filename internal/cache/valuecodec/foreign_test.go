@@ -162,7 +162,7 @@ func TestLoadedValueReplacesNull(t *testing.T) {
 	t.Parallel()
 	c := Codec{Type: reflect.TypeFor[order]()}
 	c.Marshal, c.Unmarshal = JSON(reflect.TypeFor[order]())
-	if stored, shared := c.Merge([]byte(null), []byte("{}")); string(stored) != "{}" || shared {
+	if stored, shared := c.Merge([]byte(null), []byte("{}"), 0); string(stored) != "{}" || shared {
 		t.Errorf("Redis would hold %q", stored)
 	}
 }
@@ -221,10 +221,10 @@ func BenchmarkDecodeUntypedJSON(b *testing.B) {
 
 // A shared key limits the TTL of the new value to that of the old one.
 func TestOnlyAnotherVersionSharesAKey(t *testing.T) {
-	c := Codec{Version: "v2"}
+	c := Codec{Type: reflect.TypeFor[string](), Version: "v2"}
 	for version, want := range map[string]bool{"": true, "v1": true, "v2": false} {
-		old := withVersion(nil, []byte("old"), version)
-		if _, shared := c.Merge(old, []byte("new")); shared != want {
+		old, _ := withVersion(nil, versioned{name: version, data: []byte("old")})
+		if _, shared := c.Merge(old, []byte("new"), 0); shared != want {
 			t.Errorf("after the version %q, shared = %t", version, shared)
 		}
 	}

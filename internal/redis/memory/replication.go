@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"strings"
+	"time"
 )
 
 // replication is the server's position in its stream of changes, as INFO reports it.
@@ -108,7 +109,7 @@ func (s *Server) Snapshot() Snapshot {
 	return snapshot
 }
 
-// Restart resets all connections, and loses the writes since the snapshot. The server gets a new run ID, and a
+// Restart resets all connections, and loses the writes since the snapshot. The server gets a new run ID and start, and a
 // replication ID that is unrelated to the old one. It has no backlog.
 func (s *Server) Restart(from Snapshot) { s.replace(from, replication{id: rand.Text()}) }
 
@@ -138,6 +139,6 @@ func (s *Server) replace(data Snapshot, position replication) {
 			s.set(i.place, i.value, i.ends)
 		}
 	}
-	s.run, s.replication = rand.Text(), position
+	s.run, s.started, s.restored, s.replication = rand.Text(), time.Now(), len(s.keys), position
 	s.changes, s.evicted = 0, 0
 }

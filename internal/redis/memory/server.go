@@ -21,6 +21,8 @@ type Server struct {
 
 	mu            sync.Mutex
 	run           string // run_id in INFO, by which clients detect a restart
+	started       time.Time
+	restored      int // the keys with which the process has started
 	replication   replication
 	keys          map[place]*item
 	slots         []*item        // all items; the cursor of SCAN is an index into it
@@ -52,7 +54,7 @@ type Server struct {
 // New returns an empty server.
 func New() *Server {
 	return &Server{
-		run: rand.Text(), replication: replication{id: rand.Text()},
+		run: rand.Text(), started: time.Now(), replication: replication{id: rand.Text()},
 		tracked: make(trackingTable), kept: make(map[string]int),
 		keys: make(map[place]*item), connections: make(map[*connection]struct{}), scripts: make(map[string]script),
 	}
