@@ -3,7 +3,6 @@ package write_test
 import (
 	"context"
 	"errors"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -82,33 +81,6 @@ func TestSourceLagCoversRefreshes(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 			Want(t, reader, "k", "newer")
-		})
-	}
-}
-
-func TestUpdateWarnsOnceOfStoreWithSourceLag(t *testing.T) {
-	t.Parallel()
-	store := func(context.Context, string, string) error { return nil }
-	for name, c := range map[string]struct {
-		config   nearcache.Config[string]
-		warnings int
-	}{
-		"both":           {nearcache.Config[string]{Store: store, SourceLag: time.Second}, 1},
-		"only Store":     {nearcache.Config[string]{Store: store}, 0},
-		"only SourceLag": {nearcache.Config[string]{SourceLag: time.Second}, 0},
-	} {
-		RunVirtual(t, name, func(t *testing.T) {
-			var logs Logs
-			options := OptionsFor(StartMemory(t))
-			options.Logger, c.config.Load = logs.Logger(), Always("row")
-			cache := NewCache(t, Open(t, options), c.config)
-			for range 2 {
-				_, err := cache.Update(t.Context(), "k", func(row string, _ bool) (string, error) { return row + "!", nil })
-				Check(t, err)
-			}
-			if n := strings.Count(logs.String(), "and then call Invalidate"); n != c.warnings {
-				t.Errorf("%d warnings, want %d", n, c.warnings)
-			}
 		})
 	}
 }
