@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // LinkOf returns the id of the one connection of the server that tracks by broadcast.
@@ -89,8 +90,15 @@ func commandStat(t testing.TB, server Redis, command, name string) int {
 	return 0
 }
 
-// Stored returns what the server holds under a full key.
+// Stored is StoredBytes without the stamp of a loaded value.
 func Stored(t testing.TB, server Redis, key string) (value string, ok bool) {
+	t.Helper()
+	value, ok = StoredBytes(t, server, key)
+	return testutil.Unstamped(value), ok
+}
+
+// StoredBytes returns what the server holds under a full key.
+func StoredBytes(t testing.TB, server Redis, key string) (value string, ok bool) {
 	t.Helper()
 	message := server.Do(t, "GET", key)
 	if message.IsNil() {

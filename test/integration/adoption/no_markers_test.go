@@ -58,7 +58,7 @@ func (s *site) forbidMarkers(t *testing.T) {
 // wantStored expects a value in the key of the item "7". An empty value means none.
 func (s *site) wantStored(t *testing.T, want string) {
 	t.Helper()
-	if got, _ := Stored(t, s, key); got != want {
+	if got, _ := StoredBytes(t, s, key); got != want {
 		t.Errorf("Redis holds %q, want %q", got, want)
 	}
 }
@@ -382,7 +382,9 @@ func TestNoMarkersBesideMarkers(t *testing.T) {
 		Want(t, with, "7", "new")
 		wantAnswer(t, unmarked, "old")
 		synctest.Wait()
-		s.wantStored(t, "new")
+		if got, _ := Stored(t, s, key); got != "new" {
+			t.Errorf("Redis holds %q", got)
+		}
 	})
 }
 

@@ -280,17 +280,15 @@ func TestCodecWarnsOnlyOfWhatNeedsAction(t *testing.T) {
 		Created  time.Time
 		Password string   `json:"-" db:"-"`
 		Roles    []string `json:",omitempty"`
-		name     string
+		Name     string
 	}
 	Virtual(t, func(t *testing.T) {
 		client, _, logs := openLogged(t, nil)
 		cache := NewCache(t, client, nearcache.Config[record]{Load: func(_ context.Context, key string) (record, error) {
 			created := time.Now().In(time.FixedZone("CET", 3600))
-			return record{Created: created, Password: "pw", Roles: []string{}, name: strings.TrimPrefix(key, "1")}, nil
+			return record{Created: created, Password: "pw", Roles: []string{}, Name: key}, nil
 		}})
 		Get(t, cache, "1")
 		wantWarnings(t, logs)
-		Get(t, cache, "2")
-		wantWarnings(t, logs, `record.name why="the field is unexported"`)
 	})
 }

@@ -33,9 +33,6 @@ func keyedErrors(t *testing.T, server *Memory, client *nearcache.Client) map[str
 	cyclic = open("cyclic", config{Load: func(ctx context.Context, key string) (*int, error) { return cyclic.Get(ctx, key) }})
 	_, found["cycle"] = cyclic.Get(ctx, privateKey)
 
-	empty := open("empty", config{Load: func(context.Context, string) (*int, error) { return nil, nil }}) //nolint:nilnil // the fault
-	_, found["nil value"] = empty.Get(ctx, privateKey)
-
 	causeless := open("causeless", config{LoadMany: func(_ context.Context, keys []string) (map[string]*int, error) {
 		return nil, &nearcache.KeyError{Key: keys[0]}
 	}})
@@ -45,6 +42,8 @@ func keyedErrors(t *testing.T, server *Memory, client *nearcache.Client) map[str
 	server.Do(t, "SET", Prefix+"plain:"+privateKey, "{")
 	_, found["undecodable"] = plain.Get(ctx, privateKey)
 	found["oversized"] = plain.Set(ctx, privateKey, new(1234567))
+	texts := NewCache(t, client, nearcache.Config[string]{Name: "texts", Prefix: Prefix + "texts:"})
+	found["changed"] = texts.Set(ctx, privateKey, "\xff\xfe")
 	found["wrong type"] = &nearcache.WrongTypeError{Key: privateKey, Type: "hash"}
 
 	tagged, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "tagged:"},

@@ -54,8 +54,8 @@ func TestWhichRestartsGetTheSnapshotWarning(t *testing.T) {
 			name.Lead(replica)
 			return replica
 		}},
-		// The same counters are left by a replica that has restarted, and has resumed an idle replication.
-		"a promoted replica that has received nothing": {load: FromSource, event: func(t *testing.T, s *redistest.Server, name *redistest.Name) *redistest.Server {
+		// Its counters are those of a primary that has restarted, and to which an operator has sent REPLICAOF NO ONE.
+		"a promoted replica that has received nothing": {load: FromSource, warnings: 1, event: func(t *testing.T, s *redistest.Server, name *redistest.Name) *redistest.Server {
 			replica := redistest.StartReplica(t, s, redistest.Config{})
 			s.Kill()
 			Eventually(t, "the replica has lost its primary", func() bool {
@@ -101,6 +101,59 @@ func TestWhichRestartsGetTheSnapshotWarning(t *testing.T) {
 			if _, kept := Stored(t, server, Prefix+"items:k"); !kept && test.warnings > 0 {
 				t.Error("the node has deleted a value")
 			}
+		})
+	}
+}
+
+// awaitNextSecond returns when a server that starts now has a later start than this one.
+func awaitNextSecond(t *testing.T, server *redistest.Server) {
+	t.Helper()
+	Eventually(t, "the server is in its second second", func() bool {
+		return redistest.InfoField(Text(t, server, "INFO", "server"), "uptime_in_seconds") != "0"
+	})
+}
+
+// A node that starts after the event reads an item that was loaded before it, and one that only Redis holds.
+func TestWhichServersAreTrusted(t *testing.T) {
+	t.Parallel()
+	restart := func(t *testing.T, server *redistest.Server) *redistest.Server {
+		server.Kill()
+		Check(t, server.Restart(t.Context()))
+		return server
+	}
+	promote := func(t *testing.T, server *redistest.Server) *redistest.Server {
+		replica := redistest.StartReplica(t, server, redistest.Config{})
+		replica.Do(t, "REPLICAOF", "NO", "ONE")
+		return replica
+	}
+	for name, test := range map[string]struct {
+		config redistest.Config
+		event  func(*testing.T, *redistest.Server) *redistest.Server
+		want   string
+	}{
+		"a snapshot":          {event: restart, want: "loaded again"},
+		"an append-only file": {config: redistest.Config{Persistent: true}, event: restart, want: "loaded"},
+		"a promoted replica":  {event: promote, want: "loaded"},
+		"an operator's REPLICAOF NO ONE after a crash": {want: "loaded again",
+			event: func(t *testing.T, server *redistest.Server) *redistest.Server {
+				restart(t, server).Do(t, "REPLICAOF", "NO", "ONE")
+				return server
+			}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			server := redistest.Start(t, test.config)
+			client := Open(t, OptionsFor(server))
+			before := StringCache(t, client, Always("loaded"))
+			Want(t, before, "row", "loaded")
+			Check(t, before.Set(t.Context(), "cart", "written"))
+			CloseNode(t, client)
+			server.Do(t, "SAVE")
+			awaitNextSecond(t, server)
+
+			after := StringCache(t, Open(t, OptionsFor(test.event(t, server))), Always("loaded again"))
+			Want(t, after, "row", test.want)
+			Want(t, after, "cart", "written")
 		})
 	}
 }

@@ -139,7 +139,7 @@ func TestUpdatesInTransactions(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		type row struct {
 			N    int64
-			Hash string `json:"-"`
+			Hash string `json:"-" nearcache:"-"`
 		}
 		var committed atomic.Int64
 		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), nearcache.Config[row]{

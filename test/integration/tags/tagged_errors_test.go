@@ -34,7 +34,9 @@ func TestErrorsOfTaggedNameUserKeys(t *testing.T) {
 		return tagged
 	}
 	plain := newTagged("plain", nil)
-	loading := newTagged("loading", func(context.Context, string) (*string, error) { return nil, nil })
+	loading := newTagged("loading", func(_ context.Context, key string) (*string, error) {
+		return nil, &nearcache.KeyError{Key: key}
+	})
 	good, bad := "v", ""
 	place := regexp.MustCompile(`[A-Za-z0-9_-]{22}\W?a`)
 	for what, do := range map[string]func() error{

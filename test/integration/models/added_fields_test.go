@@ -1,0 +1,122 @@
+package models_test
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/go-nearcache/nearcache"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+// These are one model in three releases.
+type (
+	firstProfile  struct{ Name string }
+	secondProfile struct {
+		Name      string
+		Suspended bool
+	}
+	thirdProfile struct {
+		Name             string
+		Suspended, Admin bool
+	}
+)
+
+// A rollout is the Redis of several releases, and counts their loads.
+type rollout struct {
+	server   *Memory
+	ownCodec bool
+	version  string
+	loads    atomic.Int64
+}
+
+// release opens a node. Its loader returns row, unless that is nil.
+func release[V any](t *testing.T, r *rollout, row *V) *nearcache.Cache[V] {
+	config := nearcache.Config[V]{Version: r.version}
+	if row != nil {
+		config.Load = func(context.Context, string) (V, error) {
+			r.loads.Add(1)
+			return *row, nil
+		}
+	}
+	if r.ownCodec {
+		config.Codec.Encode = func(value V) ([]byte, error) { return json.Marshal(value) }
+		config.Codec.Decode = nearcache.JSON[V]().Decode
+	}
+	return NewCache(t, Open(t, OptionsFor(r.server)), config)
+}
+
+func forEachRollout(t *testing.T, test func(*testing.T, *rollout)) {
+	RunVirtual(t, "all defaults", func(t *testing.T) { test(t, &rollout{server: StartMemory(t)}) })
+	RunVirtual(t, "an own codec", func(t *testing.T) { test(t, &rollout{server: StartMemory(t), ownCodec: true}) })
+	RunVirtual(t, "one version", func(t *testing.T) { test(t, &rollout{server: StartMemory(t), version: "1"}) })
+}
+
+func TestEachReleaseLoadsItsOwnFieldsOnce(t *testing.T) {
+	forEachRollout(t, func(t *testing.T, r *rollout) {
+		a, b, c := firstProfile{"Ada"}, secondProfile{"Ada", true}, thirdProfile{"Ada", true, true}
+		first, second, third := release(t, r, &a), release(t, r, &b), release(t, r, &c)
+		for range 3 {
+			Want(t, first, "1", a, nearcache.BypassL1)
+			Want(t, second, "1", b, nearcache.BypassL1)
+			Want(t, third, "1", c, nearcache.BypassL1)
+		}
+		if r.loads.Load() != 3 {
+			t.Errorf("three releases made %d loads", r.loads.Load())
+		}
+		if why := second.Explain(t.Context(), "1").String(); !strings.Contains(why, "other fields") {
+			t.Errorf("Explain says: %s", why)
+		}
+
+		b.Name = "Grace"
+		Check(t, first.Invalidate(t.Context(), "1"))
+		Want(t, second, "1", b, nearcache.Fresh())
+	})
+}
+
+func TestAddedFieldLosesNoOnlyCopy(t *testing.T) {
+	forEachRollout(t, func(t *testing.T, r *rollout) {
+		first, second := release(t, r, &firstProfile{}), release(t, r, &secondProfile{})
+		Get(t, first, "1")
+		for range 2 {
+			Check(t, errorOf(first.Update(t.Context(), "1", func(p firstProfile, _ bool) (firstProfile, error) {
+				return firstProfile{p.Name + "a"}, nil
+			})))
+			Check(t, errorOf(second.Update(t.Context(), "1", func(p secondProfile, _ bool) (secondProfile, error) {
+				return secondProfile{Name: p.Name + "b"}, nil
+			})))
+		}
+		Want(t, second, "1", secondProfile{Name: "abab"})
+	})
+}
+
+func TestServiceWithoutALoaderReadsAnotherType(t *testing.T) {
+	forEachRollout(t, func(t *testing.T, r *rollout) {
+		Get(t, release(t, r, &secondProfile{"Ada", true}), "1")
+		Warm(t, release[firstProfile](t, r, nil), "1", firstProfile{"Ada"})
+	})
+}
+
+func TestValueOfAnEarlierStoreGetsTheAddedField(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		r := &rollout{server: StartMemory(t)}
+		job := NewCache(t, Open(t, OptionsFor(r.server)), nearcache.Config[firstProfile]{
+			Store: func(context.Context, string, firstProfile) error { return nil },
+		})
+		Check(t, job.Set(t.Context(), "1", firstProfile{"Ada"}))
+		Want(t, release(t, r, &secondProfile{"Ada", true}), "1", secondProfile{"Ada", true})
+	})
+}
+
+func TestLoadedJSONStaysJSON(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		r := &rollout{server: StartMemory(t)}
+		Get(t, release(t, r, &firstProfile{"Ada"}), "1")
+		stored, _ := StoredBytes(t, r.server, Prefix+"1")
+		if text := strings.TrimSpace(stored); text != `{"Name":"Ada"}` || len(stored) != len(text)+28 {
+			t.Errorf("Redis holds %q", stored)
+		}
+	})
+}
