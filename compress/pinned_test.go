@@ -23,3 +23,16 @@ func TestReleasedValuesDecode(t *testing.T) {
 		}
 	}
 }
+
+// Commit 36b63958 stored these bytes for a loaded value. Its stamp is in a frame that the codec must skip.
+func TestStampedValueDecodes(t *testing.T) {
+	codec, err := compress.Zstd(nearcache.JSON[string](), compress.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const stored = "(\xb5/\xfdd\x8a\x12}\x00\x008\"long \"\x01T\x06\x030\x80\x83\u055e\u05bd" +
+		"P*M\x18\x1c\x00\x00\x00             \r\r\t \r\t\t\t\r\r \r\n\n\t"
+	if got, err := codec.Decode([]byte(stored)); err != nil || got != strings.Repeat("long ", 1000) {
+		t.Errorf("got %.20q, %v", got, err)
+	}
+}

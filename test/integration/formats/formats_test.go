@@ -24,6 +24,7 @@ var openers = map[string]opener{
 	"version-beside-none": virtual(opensVersionBesideNone),
 	"version-of":          virtual(opensVersionOf),
 	"beside-foreign-json": virtual(opensBesideForeignJSON),
+	"beside-other-fields": virtual(opensBesideOtherFields),
 
 	"tags":            virtual(opensTags),
 	"registered-tags": both(virtual(opensTags), virtual(deletesUnderRegisteredTags)),

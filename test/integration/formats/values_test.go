@@ -145,3 +145,9 @@ func opensBesideForeignJSON(t *testing.T, s sample) {
 	wantStored(t, s, nearcache.Config[User]{}, map[string]User{"a": ada})
 	wantStored(t, s, nearcache.Config[Foreign]{}, map[string]Foreign{"a": {7}})
 }
+
+func opensBesideOtherFields(t *testing.T, s sample) {
+	type Narrow struct{ Name string }
+	wantStored(t, s, nearcache.Config[User]{}, map[string]User{"a": ada})
+	wantStored(t, s, nearcache.Config[Narrow]{}, map[string]Narrow{"a": {"Ada"}})
+}
