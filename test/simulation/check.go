@@ -117,6 +117,10 @@ var guarantees = []guarantee{
 	// failover.go
 	{name: "a repeat spares what only Redis holds", class: wrongAnswer, ofWhole: checkOnlyCopies},
 
+	// stamps.go
+	{name: "a restart brings no loaded value back", class: wrongAnswer, ofRead: checkRestored},
+	{name: "no value lacks a field", class: wrongAnswer, ofWhole: checkFields},
+
 	// counter.go
 	{name: "no increment is lost", class: wrongAnswer, ofWhole: checkCounter},
 

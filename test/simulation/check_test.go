@@ -169,6 +169,10 @@ var mutants = map[string]mutant{
 		scenario{options: []string{"failover"}, steps: []step{{do: restartRedis}}},
 		func(h *history, _ []*read) { h.destroyed = []string{"a value is gone"} },
 	},
+	"a restart brings no loaded value back": {losing(restartRedis, step{do: writeDirectly}, 0), returnFirst(2)},
+	"no value lacks a field": {
+		repeated(0, "rollout"), func(h *history, _ []*read) { h.incomplete = append(h.incomplete, h.end) },
+	},
 	"no increment is lost": {
 		scenario{options: []string{"Store and Remove"}, steps: []step{{do: invalidate}}},
 		func(h *history, _ []*read) { h.increments[1].value-- },

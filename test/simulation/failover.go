@@ -1,8 +1,6 @@
 package simulation
 
 import (
-	"context"
-	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +16,7 @@ import (
 // remember them.
 type loss struct {
 	span
+	restart  bool   // otherwise a replica has taken over
 	repeated moment // from here on, the nodes have had the time to repeat their invalidations
 }
 
@@ -27,7 +26,7 @@ func (w *world) loseWrites(s step) {
 	if !w.losing.CompareAndSwap(false, true) {
 		return
 	}
-	l, replace := &loss{span{ended: never}, never}, w.redisServer.Restart
+	l, replace := &loss{span{ended: never}, s.do == restartRedis, never}, w.redisServer.Restart
 	if s.do == promoteReplica {
 		w.redisServer.StartBacklog()
 		w.redisServer.SetReplicaLink(memory.Stalled)
@@ -152,13 +151,6 @@ func (w *world) auditOnlyCopies() {
 		w.refused(err)
 	}
 	w.record(func(moment) { w.h.destroyed = destroyed })
-}
-
-func (c *onlyCopies) closeClients(ctx context.Context) (err error) {
-	for _, client := range c.clients {
-		err = errors.Join(err, client.Close(ctx))
-	}
-	return err
 }
 
 // checkOnlyCopies excuses only FLUSHALL. The values are older than every loss.

@@ -71,7 +71,8 @@ func TestExcludedWritesStayLost(t *testing.T) {
 	t.Parallel()
 	for name, s := range map[string]scenario{
 		"a deletion by prefix":       losing(promoteReplica, step{do: invalidatePrefix}, 0),
-		"another program's deletion": losing(restartRedis, step{do: writeDirectly}, 0),
+		"another program's deletion": losing(promoteReplica, step{do: writeDirectly}, 0),
+		"a value without a stamp":    losing(restartRedis, step{do: writeDirectly}, 0, "NoMarkers"),
 		"a cache without Load":       losing(promoteReplica, step{do: invalidate}, 0, "GetFunc"),
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -47,6 +47,7 @@ type history struct {
 	leaks         []string
 	harmed        []bystander // at the end
 	destroyed     []string    // the only copies that are gone at the end
+	incomplete    []moment    // when the new release of a rollout has missed its field
 }
 
 // of returns the history with the settings of one cache.

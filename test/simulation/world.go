@@ -41,6 +41,7 @@ type stage struct {
 	bank           bank
 	user           user
 	copies         onlyCopies
+	rollout        rollout
 	losing         atomic.Bool // a loss of writes is under way
 
 	ctx           context.Context // of all calls; it ends after the audit
@@ -104,6 +105,10 @@ func (w *world) open() bool {
 			return false
 		}
 	}
+	if err := w.openRollout(); err != nil {
+		w.refused(err)
+		return false
+	}
 	for id := range w.nodes {
 		if err := w.openNode(id); err != nil {
 			w.refused(err)
@@ -146,9 +151,11 @@ func (w *world) play(steps []step) {
 		switch {
 		case slices.Contains(readActions, s.do):
 			w.startReads(s)
+			w.startRollout(s)
 		case slices.Contains(writeActions, s.do):
 			w.startCaller(func() { w.of(s.cache).write(s) })
 			w.startIncrements(s)
+			w.startRollout(s)
 		default:
 			w.events.Go(func() { w.happen(s) })
 		}
@@ -240,8 +247,8 @@ func (w *world) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	var leaks []string
-	if err := w.copies.closeClients(ctx); err != nil {
-		leaks = append(leaks, fmt.Sprintf("Close of the clients of the only copies: %v", err))
+	if err := closeAll(ctx, slices.Concat(w.copies.clients, w.rollout.clients)); err != nil {
+		leaks = append(leaks, fmt.Sprintf("Close of the clients of the only copies and the rollout: %v", err))
 	}
 	for _, n := range w.fleet {
 		if err := n.close(ctx); err != nil {

@@ -91,7 +91,7 @@ func measure() error {
 // featureOptions are the options of the simulation that turn on a feature.
 var featureOptions = []string{
 	"RequireKeyTracking", "RequireBus", "FailSafe", "Tagged", "SourceLag", "ServeStale", "derived", "mirror", "session",
-	"nested loader", "transaction", "NoMarkers", "failover", "LoadPerCall", "DetachedRefresh", "own loaders",
+	"nested loader", "transaction", "NoMarkers", "failover", "LoadPerCall", "DetachedRefresh", "own loaders", "rollout",
 }
 
 // option returns the first feature in the fault's name or file, or "". The search skips the seeds without it.
