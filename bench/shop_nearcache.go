@@ -35,11 +35,11 @@ func openNearShop(ctx context.Context, s *shop) (shopNode, error) {
 		return nil, errors.Join(err, tracers.Shutdown(ctx))
 	}
 	users := nearcache.Config[shopUser]{
-		Name: "users", Prefix: userPrefix, TTL: remoteTTL, Version: nearcache.VersionOf[shopUser](),
+		Name: "users", Prefix: userPrefix, TTL: remoteTTL,
 		Load: s.db.user, LoadMany: s.db.users, MaxConcurrentLoads: 20,
 	}
 	orders := nearcache.Config[[]shopOrder]{
-		Name: "orders", Prefix: ordersPrefix, TTL: remoteTTL, Version: nearcache.VersionOf[[]shopOrder](),
+		Name: "orders", Prefix: ordersPrefix, TTL: remoteTTL,
 		Load: s.db.orders, MaxConcurrentLoads: 20,
 	}
 	if s.library.fastJSON {

@@ -34,7 +34,6 @@ func newNearCache(client *nearcache.Client, db *database, besideOldRelease bool)
 		Load:      db.User,
 		NotFound:  sql.ErrNoRows,
 		NoMarkers: besideOldRelease,
-		// No Version: the old release could not read such values. Add it after the rollout.
 	})
 	return &nearCache{users, db}, err
 }

@@ -57,7 +57,6 @@ func openNode(ctx context.Context, name string, redis rueidis.ClientOption, p *p
 		Prefix:      prefix + "airport:",
 		NegativeTTL: 10 * time.Second,
 		Load:        loadAirport,
-		Version:     nearcache.VersionOf[Airport](),
 	})
 	if err != nil {
 		return nil, errors.Join(err, client.Close(ctx))

@@ -51,7 +51,6 @@ func openNode(
 		Name:   "airports",
 		Prefix: prefix + "airport:",
 		TTL:    time.Minute,
-		// No Version: in one step of the demo, another program writes plain JSON to these keys.
 		Load: func(ctx context.Context, code string) (data.Airport, error) {
 			airport, err := database.Airport(ctx, code)
 			if errors.Is(err, data.ErrNotFound) {

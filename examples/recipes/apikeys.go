@@ -49,12 +49,10 @@ func NewAuth(client *nearcache.Client, db Database) (*Auth, error) {
 	const maxLoads = 10
 	keys, keysErr := nearcache.New(client, nearcache.Config[Key]{
 		Name: "api-keys", Prefix: "auth:key:", Load: db.Key, TTL: ttl, MaxConcurrentLoads: maxLoads,
-		Version:     nearcache.VersionOf[Key](),
 		NegativeTTL: time.Minute, // a client that repeats a revoked key costs no queries
 	})
 	users, usersErr := nearcache.New(client, nearcache.Config[User]{
 		Name: "api-users", Prefix: "auth:user:", Load: db.User, TTL: ttl, MaxConcurrentLoads: maxLoads,
-		Version:     nearcache.VersionOf[User](),
 		NegativeTTL: time.Minute, // the key of a deleted user costs no queries either
 	})
 	if err := errors.Join(keysErr, usersErr); err != nil {
