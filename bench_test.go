@@ -2,6 +2,7 @@ package nearcache_test
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -14,7 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
-// These benchmarks measure each kind of hit, and a fetch. The file stands alone, so a copy runs in an older commit too:
+// These benchmarks measure each kind of hit and of miss. The file stands alone, so a copy runs in an older commit too:
 //
 //	go test -run none -bench . bench_test.go
 
@@ -238,6 +239,37 @@ func BenchmarkFetch(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+// A benchOrder has about 44 bytes of JSON for each line.
+type benchOrder struct {
+	Customer string
+	Created  time.Time
+	Lines    []benchItem
+}
+
+// BenchmarkMiss reads a plain struct that L1 lacks: from Redis, or from the loader after a deletion.
+func BenchmarkMiss(b *testing.B) {
+	for size, lines := range map[string]int{"700B": 15, "20KB": 460} {
+		order := benchOrder{"Ada Lovelace", time.Now(), slices.Repeat([]benchItem{{"green tea from Ceylon", 350}}, lines)}
+		for _, source := range []string{"fetch", "load"} {
+			b.Run(source+"/"+size, func(b *testing.B) {
+				orders, err := nearcache.New(benchClient(b), nearcache.Config[benchOrder]{
+					Name: "orders", Prefix: "bench:",
+					Load: func(context.Context, string) (benchOrder, error) { return order, nil },
+				})
+				testutil.Check(b, err)
+				b.ReportAllocs()
+				for b.Loop() {
+					if source == "load" {
+						testutil.Check(b, orders.Invalidate(b.Context(), "1"))
+					}
+					_, err := orders.Get(b.Context(), "1", nearcache.BypassL1)
+					testutil.Check(b, err)
+				}
+			})
+		}
 	}
 }
 
