@@ -11,10 +11,6 @@ import (
 type deepVersion struct {
 	hash      string
 	hasFields bool
-
-	// name tells the type from all with another hash. It is the result of VersionOf, under which earlier releases look
-	// for the type too, unless that overlooks a part.
-	name string
 }
 
 var deepVersionOf = memoized(func(t reflect.Type) (v deepVersion) {
@@ -22,10 +18,6 @@ var deepVersionOf = memoized(func(t reflect.Type) (v deepVersion) {
 	v.hash, _ = hashForm(parts.of(t, deeply), true)
 	for part, form := range parts {
 		v.hasFields = v.hasFields || part.Kind() == reflect.Struct && len(form.parts) > 0
-	}
-	v.name = v.hash
-	if shallow, _ := hashForm(make(typeForms).of(t, asGo126), true); shallow == v.hash {
-		v.name = VersionOf(t)
 	}
 	return v
 })

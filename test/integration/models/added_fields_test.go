@@ -120,3 +120,26 @@ func TestLoadedJSONStaysJSON(t *testing.T) {
 		}
 	})
 }
+
+// VersionOf cannot tell the last two types apart, so it must not name their values.
+func TestReleasesThatDifferByAPointerLoadOnce(t *testing.T) {
+	type (
+		plain    struct{ Name *string }
+		required struct {
+			Name *string
+			Nick string
+		}
+		optional struct{ Name, Nick *string }
+	)
+	forEachRollout(t, func(t *testing.T, r *rollout) {
+		Get(t, release(t, r, new(plain)), "1")
+		second, third := release(t, r, new(required)), release(t, r, new(optional))
+		for range 3 {
+			Get(t, second, "1", nearcache.BypassL1)
+			Get(t, third, "1", nearcache.BypassL1)
+		}
+		if r.loads.Load() > 3 {
+			t.Errorf("three releases made %d loads", r.loads.Load())
+		}
+	})
+}
