@@ -100,3 +100,39 @@ func TestUpdatesInSeparateTransactionsAreNotRefused(t *testing.T) {
 		a.want(200)
 	})
 }
+
+// The other release's value lacks a field, so Update cannot start from it. But it must still wait for that commit.
+func TestUpdateWaitsForTheTransactionOfAnotherRelease(t *testing.T) {
+	type frozenWallet struct {
+		Cents  int64
+		Frozen bool
+	}
+	forEachTransaction(t, "", func(t *testing.T, a *account, transact func(...func(context.Context) error) error) {
+		wallets := openWallets(a, nearcache.Config[wallet]{}, true)
+		next := NewCache(t, Open(t, OptionsFor(a.server)), nearcache.Config[frozenWallet]{
+			Load: func(ctx context.Context, key string) (frozenWallet, error) {
+				cents, err := a.load(ctx, key)
+				return frozenWallet{cents, true}, err
+			},
+			Store: func(ctx context.Context, key string, w frozenWallet) error {
+				if !w.Frozen {
+					t.Error("the update has erased a column")
+				}
+				return a.store(ctx, key, w.Cents)
+			},
+		})
+		payNext := func(ctx context.Context) error {
+			add := func(w frozenWallet, _ bool) (frozenWallet, error) { return frozenWallet{w.Cents + 1, w.Frozen}, nil }
+			_, err := next.Update(ctx, "n", add)
+			return err
+		}
+		Check(t, transact(payNext))
+		time.Sleep(time.Minute)
+
+		slow := make(chan error, 1)
+		go func() { slow <- transact(pay(wallets), work(2*keptFor)) }()
+		time.Sleep(noWait)
+		Check(t, errors.Join(transact(payNext), <-slow))
+		a.want(102)
+	})
+}
