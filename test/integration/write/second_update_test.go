@@ -136,3 +136,17 @@ func TestUpdateWaitsForTheTransactionOfAnotherRelease(t *testing.T) {
 		a.want(102)
 	})
 }
+
+// Both transactions have one scope. The first has committed, so the pool sees its change.
+func TestUpdateInTheScopesNextTransactionIsNotRefused(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		a := newAccount(t)
+		wallets := openWallets(a, nearcache.Config[wallet]{Codec: nearcache.JSON[wallet]()}, false)
+		Check(t, inScope(t.Context(), func(ctx context.Context) error {
+			Check(t, a.attempt(ctx, pay(wallets)))
+			a.server.Server.Evict(Prefix + "n")
+			return a.attempt(ctx, pay(wallets))
+		}))
+		a.want(200)
+	})
+}
