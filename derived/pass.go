@@ -97,14 +97,14 @@ func (r reader) firstFlags() readthrough.Flags {
 }
 
 // serves reports whether a reader may take the result of a computation without checking the inputs. The computation
-// must be recent enough, and must not have failed for a reason that concerns only another reader. run may be nil.
+// must be recent enough, and its answer must not concern only another reader. run may be nil.
 func (run *computation) serves(r reader) bool {
 	if run == nil || run.pass.serial < r.pass.serial || run.notBefore < r.notBefore {
 		return false
 	}
 	select {
 	case <-run.done:
-		return !run.answer.discarded() && !run.answer.failedForAnother(r) && !run.answer.foreign.Retries(0, r.enclosing != nil)
+		return !run.answer.discarded() && !run.answer.concernsAnother(r) && !run.answer.foreign.Retries(0, r.enclosing != nil)
 	default:
 		return true
 	}

@@ -52,7 +52,7 @@ type refreshing struct {
 func newRefreshing(t *testing.T, query func(context.Context) (string, error)) *refreshing {
 	r := &refreshing{keys: Numbered("item", 40)}
 	r.Cache, r.logs = logging(t, StartMemory(t), nearcache.Config[string]{
-		TTL: time.Minute, RefreshAhead: 0.5,
+		TTL: time.Minute, RefreshAhead: 0.5, CacheInTransaction: true,
 		LoadMany: forEachKey(func(ctx context.Context) (string, error) {
 			r.queries.Add(1)
 			return query(ctx)
@@ -186,6 +186,7 @@ func TestOneLookupDoesNotSuspendSoftTimeout(t *testing.T) {
 		db, f := new(database), framework(inTransaction)
 		cache := newNode(t, StartMemory(t), nearcache.Config[string]{
 			TTL: time.Second, FailSafe: nearcache.FailSafe{MaxAge: time.Hour, SoftTimeout: patience},
+			CacheInTransaction: true,
 			Load: func(ctx context.Context, key string) (string, error) {
 				if key == "audited" {
 					return db.load(ctx, key)
@@ -239,7 +240,7 @@ func TestNewNodeGivesItsLoaderNilOnce(t *testing.T) {
 func reread(t *testing.T, load func(context.Context, string) (string, error), read func(cache getter, key string)) (
 	stored string, logs *Logs,
 ) {
-	server, config := StartMemory(t), nearcache.Config[string]{RefreshInvalidated: 100, Load: load}
+	server, config := StartMemory(t), nearcache.Config[string]{RefreshInvalidated: 100, Load: load, CacheInTransaction: true}
 	first := newNode(t, server, config)
 	second, logs := logging(t, server, config)
 	read(first, "a")

@@ -67,7 +67,7 @@ func TestAbandonedLoadStillFillsTheCache(t *testing.T) {
 
 func TestRefreshKeepsTenantsApart(t *testing.T) {
 	onFrameworks(t, func(t *testing.T, f framework, server *Memory, db *database) {
-		config := nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5, LoadMany: db.loadMany}
+		config := nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5, LoadMany: db.loadMany, CacheInTransaction: true}
 		first, second := newNode(t, server, config), newNode(t, server, config)
 		keys := []string{"a1", "b1", "a2", "b2"}
 		for _, key := range keys {
@@ -128,7 +128,9 @@ func TestRefreshBatchesFollowWhatTheLoaderReads(t *testing.T) {
 func TestShadowSeesOnlyItsRequest(t *testing.T) {
 	onFrameworks(t, func(t *testing.T, f framework, server *Memory, db *database) {
 		client := Open(t, OptionsFor(server))
-		cache := NewCache(t, client, nearcache.Config[string]{Load: db.load, Shadow: nearcache.Shadow{SampleRate: 1}})
+		cache := NewCache(t, client, nearcache.Config[string]{
+			Load: db.load, Shadow: nearcache.Shadow{SampleRate: 1}, CacheInTransaction: true,
+		})
 		for range 4 {
 			f.want(t, cache, "a", "a0")
 			time.Sleep(time.Second)

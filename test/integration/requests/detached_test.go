@@ -100,7 +100,7 @@ func TestDetachedLoadGetsNoValue(t *testing.T) {
 					var detached atomic.Bool
 					var loads atomic.Int64
 					config := config
-					config.DetachedRefresh = true
+					config.DetachedRefresh, config.CacheInTransaction = true, true
 					config.Load = func(ctx context.Context, _ string) (string, error) {
 						time.Sleep(queryTime)
 						var values []any

@@ -123,7 +123,7 @@ func TestReadFromRedisMakesNoRefreshOnItsTransaction(t *testing.T) {
 	onEveryRead(t, func(t *testing.T, open func(*Memory, nearcache.Config[string]) getter) {
 		db, f := new(database), framework(inTransaction)
 		server, config := StartMemory(t), backgroundLoads["StaleWhileRevalidate"]
-		config.RequestScoped, config.Load = true, db.load
+		config.RequestScoped, config.CacheInTransaction, config.Load = true, true, db.load
 		f.want(t, open(server, config), "a", "a0")
 		cache := open(server, config)
 		f.want(t, cache, "b", "b0") // the node learns that its loader takes the transaction

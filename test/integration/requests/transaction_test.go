@@ -168,6 +168,7 @@ func TestReadersInTransactionsFillAHotKeyWithoutRedis(t *testing.T) {
 		db, f := new(database), framework(inTransaction)
 		var calls atomic.Int64
 		cache := NewCache(t, nearcachetest.NewClient(t, nearcache.Options{Bus: new(broadcast.Bus)}), nearcache.Config[string]{
+			CacheInTransaction: true,
 			Load: func(ctx context.Context, key string) (string, error) {
 				if key == "a" && calls.Add(1) == 1 {
 					defer time.Sleep(queryTime / 2) // later queries overtake the first

@@ -8,14 +8,10 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/derived"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-const (
-	missingScope    = "an invalidation inside DeferInvalidations"
-	uncommittedLoad = "caches what it reads in its caller's transaction"
-)
+const missingScope = "an invalidation inside DeferInvalidations"
 
 // openCounting opens a node. wantLogged checks how often that node has logged the message so far.
 func openCounting(t *testing.T, message string) (client *nearcache.Client, wantLogged func(times int)) {
@@ -95,58 +91,6 @@ func TestCorrectInvalidationsAreNotLogged(t *testing.T) {
 			return errors.Join(audits.Set(t.Context(), "1", "new"), audits.Delete(t.Context(), "2"))
 		})
 		wantLogged(0)
-	})
-}
-
-func TestCachedLoadInATransactionIsLoggedOnce(t *testing.T) {
-	for name, isTagged := range map[string]bool{"Cache": false, "Tagged": true} {
-		RunVirtual(t, name, func(t *testing.T) {
-			client, wantLogged := openCounting(t, uncommittedLoad)
-			db := new(table)
-			cache := openScoped(t, client, isTagged, db.config())
-			wantRow(t.Context(), t, cache, "hit", "old")
-			db.commit(t, func(ctx context.Context) error {
-				wantRow(ctx, t, cache, "hit", "old")
-				wantRow(ctx, t, cache, "unstored", "old", nearcache.NoStore)
-				Check(t, cache.Invalidate(ctx, "changed"))
-				wantRow(ctx, t, cache, "changed", "old")
-				_, err := cache.GetFunc(ctx, "from the pool", Always("old"))
-				wantLogged(0)
-
-				wantRow(ctx, t, cache, "1", "old")
-				wantRow(ctx, t, cache, "2", "old")
-				wantLogged(1)
-				return err
-			})
-		})
-	}
-}
-
-func TestCachedComputationInATransactionIsLoggedOnce(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		client, wantLogged := openCounting(t, uncommittedLoad)
-		db := new(table)
-		users := NewCache(t, client, stringConfig{Load: Always("user")})
-		Warm(t, users, "input", "user")
-		pages, err := derived.New(client, derived.Config[string, string]{
-			Name: "pages",
-			Compute: func(ctx context.Context, key string) (string, error) {
-				if _, err := users.Get(ctx, "input"); err != nil {
-					return "", err
-				}
-				return db.load(ctx, key)
-			},
-		})
-		Check(t, err)
-		read := func(ctx context.Context, key string, options ...nearcache.ReadOption) error {
-			_, err := pages.Get(ctx, key, options...)
-			return err
-		}
-		Check(t, read(t.Context(), "1"))
-		db.commit(t, func(ctx context.Context) error { return read(ctx, "2", nearcache.NoStore) })
-		wantLogged(0)
-		db.commit(t, func(ctx context.Context) error { return errors.Join(read(ctx, "3"), read(ctx, "4")) })
-		wantLogged(1)
 	})
 }
 

@@ -1,0 +1,58 @@
+package readthrough
+
+import (
+	"context"
+	"slices"
+
+	"github.com/go-nearcache/nearcache/internal/errs"
+)
+
+// A transaction may see uncommitted rows, or an old snapshot. So without Config.CacheInTransaction, only its own reader
+// gets what a loader has read in it. That loader normally runs as an unshared load: see transaction.go. If the cache
+// has not expected the transaction, the load has a lease, which it gives up without a result.
+
+// expectsTransaction reports whether the loader will probably take the reader's transaction, so that its result could
+// not be cached. A wrong guess costs one uncached load, or one lease.
+func (e *executor) expectsTransaction() bool {
+	return e.plan.origin == nil && !e.CacheInTransaction && e.Contexts.Any() && e.borrow().ExpectsTransaction()
+}
+
+// leaveToTransaction ends flights without a load. Readers in a transaction then make unshared loads, and the others
+// start new flights.
+func (e *executor) leaveToTransaction(flights []*flight) {
+	for _, f := range flights {
+		e.Rejections.note(f.Key, "its loader uses the reader's transaction")
+	}
+	e.fail(flights, errDropped)
+}
+
+// mayBeUncommitted reports whether a load for the cache has read a row in its caller's transaction. It also warns if no
+// other loads fill the cache.
+func (e *executor) mayBeUncommitted(attempts []*attempt) bool {
+	caches := e.plan.strategy.cachesResult()
+	if e.CacheInTransaction || !caches && !e.plan.strategy.extraLoad {
+		return false
+	}
+	inTx := slices.ContainsFunc(attempts, func(a *attempt) bool {
+		return a.outcome.inTx && errs.Failure(a.outcome.err) == nil
+	})
+	if (inTx || caches) && e.uncached.Note(inTx) {
+		e.WarnOnce(OnlyTransactions, "nearcache: a cache is not filled, because its loader uses its callers' "+
+			"transactions: read outside them, or set Config.CacheInTransaction if they see only the latest committed rows")
+	}
+	return inTx && caches
+}
+
+// keepPrivate ends the attempts of a load in a transaction. The reader whose loader has run gets the results, and the
+// others start over. A failure names its own transaction, so it is published as usual.
+func (e *executor) keepPrivate(ctx context.Context, attempts []*attempt) {
+	e.releaseUnstored(ctx, attempts)
+	for _, a := range attempts {
+		if errs.Failure(a.outcome.err) != nil {
+			e.end(a.flight, a.outcome)
+			continue
+		}
+		e.encode(a)
+		e.end(a.flight, outcome{err: errDropped, private: new(a.outcome)})
+	}
+}
