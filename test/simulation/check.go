@@ -94,6 +94,7 @@ var guarantees = []guarantee{
 	{name: "a backlog is shed", class: cost, ofWhole: checkShedding},
 	{name: "nobody gets another reader's cancellation", class: wrongAnswer, ofRead: checkForeignCancellation},
 	{name: "a transaction is its caller's", class: wrongAnswer, ofCall: checkTransaction},
+	{name: "nobody gets another transaction's row", class: wrongAnswer, ofRead: checkPrivate},
 	{name: "a scoped load stays inside its call", class: wrongAnswer, ofWhole: checkScoped},
 
 	// check_markers.go

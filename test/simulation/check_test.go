@@ -157,6 +157,9 @@ var mutants = map[string]mutant{
 		func(_ *history, reads []*read) { reads[1].found, reads[1].err = false, errRequestEnded },
 	},
 	"a transaction is its caller's": {inTransactionAfter(step{do: get, key: 2}), cancelLoad(1)},
+	"nobody gets another transaction's row": {
+		inTransactionAfter(step{do: get}), func(_ *history, reads []*read) { reads[0].value = reads[1].value },
+	},
 
 	"a scoped load stays inside its call": {
 		scenario{options: []string{"RequestScoped"}, steps: []step{{do: stickLoader, lasts: 300 * ms}, {do: get}}},

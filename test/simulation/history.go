@@ -89,6 +89,8 @@ type call struct {
 
 	repeatDue time.Duration // when the node may repeat the deletions of a cancelled write, or 0
 
+	transaction *call // the read whose transaction its context has, or nil
+
 	requested moment // when the request of a read began, if its Guard reported no error; otherwise zero
 	responded moment // when the user got the response of a write
 }

@@ -16,6 +16,7 @@ type transactionKey struct{}
 // equip gives a read its transaction and its dataloader.
 func (c *call) equip(ctx context.Context) context.Context {
 	if c.inTransaction && !c.inner { // a loader passes on the transaction that it has got
+		c.transaction = c
 		ctx = context.WithValue(ctx, transactionKey{}, &transaction{c})
 	}
 	if c.dataloader {

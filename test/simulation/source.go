@@ -160,7 +160,7 @@ func (w *world) readInput(ctx context.Context, l *load, key int) error {
 // inputCall returns the read that a loader makes.
 func (l *load) inputCall(cache, key int) *call {
 	s := step{do: getItem, node: l.node, cache: cache, key: key, inTransaction: l.transaction != nil}
-	return &call{step: s, inner: true}
+	return &call{step: s, inner: true, transaction: l.transaction}
 }
 
 // lagsBehind reports whether a load misses a commit, which may be nil. The source lags only where Config.SourceLag promises to cover it: after the
