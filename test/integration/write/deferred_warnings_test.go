@@ -25,38 +25,30 @@ func openCounting(t *testing.T, message string) (client *nearcache.Client, wantL
 	}
 }
 
-func TestInvalidationWithoutItsScopeIsLoggedOnce(t *testing.T) {
-	calls := deferredCalls()
+func TestStrayThatCannotBeRepeatedIsLoggedOnce(t *testing.T) {
 	clearAll := func(ctx context.Context, _ *nearcache.Client, c scopedCache) error {
 		_, err := c.Clear(ctx, nearcache.BulkOptions{})
 		return err
 	}
-	calls["Clear"], calls["tagged Clear"] = deferredCall{false, clearAll}, deferredCall{true, clearAll}
-	calls["InvalidatePrefix"] = deferredCall{false, func(ctx context.Context, c *nearcache.Client, _ scopedCache) error {
-		return c.InvalidatePrefix(ctx, Prefix)
-	}}
-	for name, c := range calls {
-		for _, situation := range []string{"no scope", "an ended scope", "no loader"} {
-			RunVirtual(t, name+"/"+situation, func(t *testing.T) {
-				client, wantLogged := openCounting(t, missingScope)
-				db, outer := new(table), t.Context()
-				config, warnings := db.config(), 1
-				switch situation {
-				case "an ended scope":
-					db.commit(t, func(ctx context.Context) error {
-						outer = ctx
-						return nil
-					})
-				case "no loader":
-					config.Load, warnings = nil, 0
-				}
-				cache := openScoped(t, client, c.isTagged, config)
-				db.commit(t, func(context.Context) error {
-					return errors.Join(c.call(outer, client, cache), c.call(outer, client, cache))
-				})
-				wantLogged(warnings)
+	for name, c := range map[string]deferredCall{
+		"Clear":        {false, clearAll},
+		"tagged Clear": {true, clearAll},
+		"InvalidatePrefix": {false, func(ctx context.Context, c *nearcache.Client, _ scopedCache) error {
+			return c.InvalidatePrefix(ctx, Prefix)
+		}},
+		"Delete without a declared loader": deferredCalls()["Delete"],
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			client, wantLogged := openCounting(t, missingScope)
+			db := new(table)
+			cache := openScoped(t, client, c.isTagged, stringConfig{})
+			_, err := cache.GetFunc(t.Context(), lateKey, db.load)
+			Check(t, err)
+			db.commit(t, func(context.Context) error {
+				return errors.Join(c.call(t.Context(), client, cache), c.call(t.Context(), client, cache))
 			})
-		}
+			wantLogged(1)
+		})
 	}
 }
 
