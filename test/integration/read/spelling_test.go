@@ -55,7 +55,7 @@ func TestRowsInAnotherSpelling(t *testing.T) {
 	}
 }
 
-// Who has a cache reads what is in another one whose prefix begins with his. That goes on working, and the log says so.
+// Without a separator, an ordinary ID may begin with the rest of another prefix. So it is not refused, but logged.
 func TestPrefixesInEachOther(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
@@ -78,4 +78,31 @@ func TestPrefixesInEachOther(t *testing.T) {
 	if n := strings.Count(log.String(), message); n != 2 {
 		t.Errorf("%d lines", n)
 	}
+}
+
+func TestKeyOfAnInnerCacheIsRefused(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		client := Open(t, OptionsFor(StartMemory(t)))
+		open := func(prefix string) *nearcache.Cache[string] {
+			return NewCache(t, client, nearcache.Config[string]{Name: prefix, Prefix: Prefix + prefix})
+		}
+		users, logins := open("user:"), open("user:login:")
+		open("user:login:4") // lies between the key and the cache that guards it
+		Check(t, logins.Set(t.Context(), "42", "secret"))
+		for call, err := range map[string]error{
+			"Get":        errorOf(users.Get(t.Context(), "login:42")),
+			"GetMany":    errorOf(users.GetMany(t.Context(), []string{"login:42"})),
+			"Set":        users.Set(t.Context(), "login:42", "forged"),
+			"Invalidate": users.Invalidate(t.Context(), "login:42"),
+		} {
+			if !errors.Is(err, nearcache.ErrInvalidKey) {
+				t.Errorf("%s: %v", call, err)
+			}
+		}
+		Want(t, logins, "42", "secret")
+		Check(t, users.Set(t.Context(), "login", "a user's name"))
+
+		Check(t, logins.Close())
+		Check(t, users.Set(t.Context(), "login:7", "free again"))
+	})
 }
