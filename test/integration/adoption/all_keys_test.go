@@ -6,7 +6,6 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/mirror"
 )
 
 func TestAllKeysAsPrefixIsLogged(t *testing.T) {
@@ -16,10 +15,6 @@ func TestAllKeysAsPrefixIsLogged(t *testing.T) {
 		},
 		"Tagged": func(t *testing.T, client *nearcache.Client, prefix string) {
 			_, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: prefix, Prefix: prefix}, func(string) []string { return nil })
-			Check(t, err)
-		},
-		"mirror": func(t *testing.T, client *nearcache.Client, prefix string) {
-			_, err := mirror.New(t.Context(), client, mirror.Config[string]{Name: "test", Prefix: prefix})
 			Check(t, err)
 		},
 	} {

@@ -232,14 +232,6 @@ func TestPatternAsPrefixIsLogged(t *testing.T) {
 		"Tagged": func(t *testing.T, client *nearcache.Client, prefix string) {
 			newTagged(t, client, nearcache.Config[string]{Prefix: prefix})
 		},
-		"mirror": func(t *testing.T, client *nearcache.Client, prefix string) {
-			Check(t, errorOf(mirror.New(t.Context(), client, mirror.Config[string]{Name: "flags", Prefix: prefix})))
-		},
-		"InvalidatePrefix": func(t *testing.T, client *nearcache.Client, prefix string) {
-			for range 2 {
-				Check(t, client.InvalidatePrefix(t.Context(), Prefix+secretKey+prefix))
-			}
-		},
 	}
 	for prefix, want := range map[string][]string{
 		Prefix + "*": {"is not a pattern"}, Prefix + "*:cart:": {"is not a pattern"}, Prefix + "a*b:": nil,
@@ -256,6 +248,33 @@ func TestPatternAsPrefixIsLogged(t *testing.T) {
 			wantWarnings(t, logs, want...)
 		})
 	}
+}
+
+func TestPatternThatWouldMatchNothingIsRefused(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		client, _, logs := openLogged(t, func(options *nearcache.Options) { options.Prefixes = []string{nearcache.AllKeys} })
+		for _, prefix := range []string{"revoked:*", "revoked:*:token:", nearcache.AllKeys} {
+			_, err := mirror.New(t.Context(), client, mirror.Config[string]{Name: "revoked", Prefix: prefix})
+			Mentions(t, err, "without a *")
+		}
+		Check(t, errorOf(mirror.New(t.Context(), client, mirror.Config[string]{Name: "flags", Prefix: "a*b:"})))
+
+		err := client.InvalidatePrefix(t.Context(), "user:*")
+		if Mentions(t, err, "remove the *"); !errors.Is(err, nearcache.ErrInvalidKey) {
+			t.Errorf("%v is no ErrInvalidKey", err)
+		}
+		Check(t, client.InvalidatePrefix(t.Context(), "a*b:"))
+		wantWarnings(t, logs)
+		Check(t, client.InvalidatePrefix(t.Context(), "user:*:"+secretKey))
+		wantWarnings(t, logs, "is not a pattern")
+
+		literal := NewCache(t, client, nearcache.Config[string]{Prefix: "user:*"})
+		Check(t, literal.Set(t.Context(), "1", "v"))
+		Check(t, client.InvalidatePrefix(t.Context(), "user:*"))
+		if _, err := literal.Get(t.Context(), "1"); !errors.Is(err, nearcache.ErrNotFound) {
+			t.Errorf("a cache whose prefix ends with * keeps its item: %v", err)
+		}
+	})
 }
 
 // A cache without a loader may be meant, so this is no warning. Programs compare its error with ==.
