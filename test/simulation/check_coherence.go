@@ -344,7 +344,7 @@ func (h *history) afterTouches(r *read, stored, end time.Duration) time.Duration
 			end = max(end, touchedEnd+h.options.RemoteTimeout)
 		case h.mayLose(c): // the former TTL may have come back
 			end = max(end, touchedEnd)
-		case len(touches) == 1 && c.cache == r.cache && c.began.at > stored+h.leaseTTL() && !h.mayBeStale(r):
+		case c.ttl > 0 && len(touches) == 1 && c.cache == r.cache && c.began.at > stored+h.leaseTTL() && !h.mayBeStale(r):
 			end = max(touchedEnd, c.ended.at+h.options.MaxStaleness)
 		default:
 			end = max(end, touchedEnd)

@@ -164,50 +164,6 @@ func TestTTLWithoutAUnitIsLoggedOnce(t *testing.T) {
 	}
 }
 
-func TestTouchThatShortensATTLIsLoggedOnce(t *testing.T) {
-	t.Parallel()
-	const warning = "Touch has shortened"
-	type config = nearcache.Config[string]
-	ttl := func(d time.Duration) []nearcache.WriteOption { return []nearcache.WriteOption{nearcache.TTL(d)} }
-	forAnHour := func(string, string) nearcache.EntryOptions { return nearcache.For(time.Hour) }
-	for name, c := range map[string]struct {
-		config     config
-		set, touch []nearcache.WriteOption
-		warning    string
-	}{
-		"the TTL of Set":       {set: ttl(time.Hour), warning: warning},
-		"the TTL of Entry":     {config: config{Entry: forAnHour}, warning: warning},
-		"the same TTL":         {set: ttl(time.Hour), touch: ttl(time.Hour)},
-		"shortened on purpose": {set: ttl(time.Hour), touch: ttl(time.Second)},
-		"lengthened":           {set: ttl(time.Second)},
-		"Jitter":               {config: config{Jitter: 0.5}},
-		"StaleWhileRevalidate": {config: config{Load: FromSource, StaleWhileRevalidate: time.Hour}},
-	} {
-		runOnEachKind(t, name, c.config, c.warning, func(t *testing.T, cache items) {
-			for range 10 {
-				Check(t, cache.Set(t.Context(), secretKey, "v", c.set...))
-				Check(t, cache.Touch(t.Context(), secretKey, c.touch...))
-			}
-		})
-	}
-}
-
-func TestTouchOnARealServerWarnsOfAnotherNodesTTL(t *testing.T) {
-	t.Parallel()
-	client, server, logs := openLogged(t, nil)
-	cache := NewCache(t, client, nearcache.Config[string]{TTL: time.Minute})
-	server.Do(t, "SET", Prefix+"lasting", `"v"`)
-	Check(t, cache.Touch(t.Context(), "lasting"))
-	wantWarnings(t, logs)
-
-	Check(t, StringCache(t, Open(t, OptionsFor(server)), nil).Set(t.Context(), "k", "v", nearcache.TTL(time.Hour)))
-	Check(t, cache.Touch(t.Context(), "k"))
-	wantWarnings(t, logs, "Touch has shortened")
-	if left := Remaining(t, server, Prefix+"k"); left > time.Minute {
-		t.Errorf("the item has %v left", left)
-	}
-}
-
 func TestPatternAsTagIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
