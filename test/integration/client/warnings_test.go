@@ -91,7 +91,7 @@ func TestErrNoRowsWithoutNotFoundIsLoggedOnce(t *testing.T) {
 		warning string
 	}{
 		"NegativeTTL":    {negative, []error{sql.ErrNoRows, sql.ErrNoRows}, warning},
-		"FailSafe":       {config{FailSafe: nearcache.FailSafe{MaxAge: time.Hour}}, []error{sql.ErrNoRows}, warning},
+		"FailSafe":       {config{FailSafe: nearcache.FailSafe{MaxAge: time.Hour}}, []error{sql.ErrNoRows}, ""},
 		"wrapped":        {negative, []error{fmt.Errorf("user %s: %w", secretKey, sql.ErrNoRows)}, warning},
 		"joined":         {negative, []error{errors.Join(errors.New("query"), sql.ErrNoRows)}, warning},
 		"pgx":            {negative, []error{pgxError{}}, warning},
@@ -130,6 +130,26 @@ func TestErrNoRowsWithoutNotFoundIsLoggedOnce(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestFailSafeServesNoRowThatTheLoaderFindsMissing(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		var failure atomic.Pointer[error]
+		client, _, _ := openLogged(t, nil)
+		cache := NewCache(t, client, nearcache.Config[string]{
+			TTL: time.Second, FailSafe: nearcache.FailSafe{MaxAge: time.Hour},
+			Load: func(context.Context, string) (string, error) { return "row", *failure.Load() },
+		})
+		for _, step := range []struct{ load, want error }{
+			{nil, nil}, {sql.ErrConnDone, nil}, {sql.ErrNoRows, sql.ErrNoRows}, {sql.ErrConnDone, sql.ErrConnDone},
+		} {
+			failure.Store(&step.load)
+			if _, err := cache.Get(t.Context(), "1"); !errors.Is(err, step.want) {
+				t.Errorf("the loader returns %v, and Get returns %v; want %v", step.load, err, step.want)
+			}
+			time.Sleep(time.Minute)
+		}
+	})
 }
 
 func TestTTLWithoutAUnitIsLoggedOnce(t *testing.T) {
