@@ -307,7 +307,7 @@ func TestFirstMissWithoutALoaderIsNoted(t *testing.T) {
 	}
 }
 
-func TestForgetOfAnUnopenedTaggedItemIsLogged(t *testing.T) {
+func TestForgetOfAnUnopenedTaggedItemFails(t *testing.T) {
 	t.Parallel()
 	const item = "7/" + secretKey
 	for _, prefix := range []string{Prefix, Prefix + "shop:orders:"} {
@@ -319,8 +319,10 @@ func TestForgetOfAnUnopenedTaggedItemIsLogged(t *testing.T) {
 			Check(t, job.Forget(t.Context(), prefix+"7/other", Prefix+"plain:1"))
 			wantWarnings(t, logs)
 
-			Check(t, job.Forget(t.Context(), prefix+"7/other", prefix+item))
-			wantWarnings(t, logs, "a Tagged cache that this client has not opened")
+			Mentions(t, job.Forget(t.Context(), prefix+"7/other", prefix+item), "call NewTagged")
+			newTagged(t, job, config)
+			Check(t, job.Forget(t.Context(), prefix+item))
+			Check(t, Open(t, OptionsFor(server)).Forget(t.Context(), prefix+item)) // nothing is left to find
 		})
 		RunVirtual(t, prefix+" open", func(t *testing.T) {
 			client, _, logs := openLogged(t, nil)
