@@ -98,6 +98,8 @@ func TestInvalidURLNamesTheRemedyAndNoPassword(t *testing.T) {
 		"redis://cache?write_timeout=hunter2":   "write_timeout",
 		"rediss://cache?skip_verify=hunter2":    "skip_verify",
 		"redis://cache?db=hunter2":              "database",
+		"redis://:hunter2@fd00:10:96::5:6379":   "brackets",
+		"redis://cache?addr=fd00::5:6379":       "brackets",
 		"redis://cache?database=3":              "stay in database 0, or write db=NUMBER",
 		"redis://cache?DB=3&db=2":               "stay in database 2",
 		"redis://cache?db_index=hunter2":        "parameter db_index",
