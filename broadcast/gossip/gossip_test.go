@@ -179,6 +179,17 @@ func TestKeyring(t *testing.T) {
 }
 
 // TestSeedsThatComeLater: a node begins by itself, and finds the others when they are there.
+// That lets a fleet without a key upgrade node by node.
+func TestEmptyKeyringJoinsNodesWithoutOne(t *testing.T) {
+	t.Parallel()
+	var ring *memberlist.Keyring
+	h := newHarness(func(o *gossip.Options) { o.Keyring, ring = ring, new(memberlist.Keyring) })
+	without, empty := newBus(t, h.Transport(t)), newBus(t, h.Transport(t))
+	r, _ := listen(t, empty)
+	publish(t, without, "in plain text")
+	r.AwaitPayload(t, patience, "in plain text")
+}
+
 func TestSeedsThatComeLater(t *testing.T) {
 	t.Parallel()
 	seed := ports.ForTest(t).Addr()
@@ -223,6 +234,8 @@ func TestOptionsThatAreRefused(t *testing.T) {
 		{gossip.Options{Name: strings.Repeat("n", 65)}, "Options.Name is 65 bytes"},
 		{gossip.Options{Label: strings.Repeat("l", 256)}, "Options.Label is 256 bytes"},
 		{gossip.Options{RetainBytes: 1000}, "Options.RetainBytes is 1000: at least 1048576"},
+		{gossip.Options{}, "Options.Keyring is nil"},
+		{gossip.Options{Bind: "[::]:0"}, "new(memberlist.Keyring)"},
 	} {
 		if _, err := gossip.New(refused.options); err == nil || !strings.Contains(err.Error(), refused.says) {
 			t.Errorf("%+v gave %v, want an error that says %q", refused.options, err, refused.says)
