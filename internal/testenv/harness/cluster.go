@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/redis/replica"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // KeyErrorsOf are the errors by key that a call joined.
@@ -57,11 +58,11 @@ func (n *ClusterNode) Spread(t *testing.T) (keys []string, byOwner map[*redistes
 	return keys, byOwner
 }
 
-// Held returns what the cluster holds.
+// Held returns what the cluster holds, without a stamp.
 func (n *ClusterNode) Held(t *testing.T, full string) (string, bool) {
 	t.Helper()
 	value, err := n.Outsider.Do(t.Context(), n.Outsider.B().Get().Key(full).Build()).ToString()
-	return value, err == nil
+	return testutil.Unstamped(value), err == nil
 }
 
 // ClusterNode is a node of a fleet on a cluster, with an outsider that writes.

@@ -23,14 +23,15 @@ func TestNestedPrefixes(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	client := Open(t, OptionsFor(server))
-	prefixes := []string{"a", "a:", "a:b", "a:b:", "a:b:c:", "a:c", "a;", "a:b:d", "b", "b:", "a:b:c:d"}
+	// None ends with a separator, which would make the outer caches refuse its keys.
+	prefixes := []string{"a", "a-", "a-b", "a-b-", "a-b-c-", "a-c", "a;", "a-b-d", "b", "b-", "a-b-c-d"}
 	caches := make([]*nearcache.Cache[string], len(prefixes))
 	for i, p := range prefixes {
 		caches[i] = NewCache(t, client, nearcache.Config[string]{Name: p, Prefix: Prefix + p, Codec: nearcache.String()})
 	}
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 100 {
-		key := prefixes[random.IntN(len(prefixes))] + strings.Repeat("b:c"[random.IntN(3):], random.IntN(3)) + "x"
+		key := prefixes[random.IntN(len(prefixes))] + strings.Repeat("b-c"[random.IntN(3):], random.IntN(3)) + "x"
 		server.Do(t, "SET", Prefix+key, "1")
 		Fence(t, client)
 		for i, p := range prefixes {

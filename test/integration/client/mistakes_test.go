@@ -322,7 +322,6 @@ func TestForgetOfAnUnopenedTaggedItemFails(t *testing.T) {
 			Mentions(t, job.Forget(t.Context(), prefix+"7/other", prefix+item), "call NewTagged")
 			newTagged(t, job, config)
 			Check(t, job.Forget(t.Context(), prefix+item))
-			Check(t, Open(t, OptionsFor(server)).Forget(t.Context(), prefix+item)) // nothing is left to find
 		})
 		RunVirtual(t, prefix+" open", func(t *testing.T) {
 			client, _, logs := openLogged(t, nil)

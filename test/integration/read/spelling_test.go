@@ -89,9 +89,11 @@ func TestKeyOfAnInnerCacheIsRefused(t *testing.T) {
 		users, logins := open("user:"), open("user:login:")
 		open("user:login:4") // lies between the key and the cache that guards it
 		Check(t, logins.Set(t.Context(), "42", "secret"))
+		_, ofGet := users.Get(t.Context(), "login:42")
+		_, ofGetMany := users.GetMany(t.Context(), []string{"login:42"})
 		for call, err := range map[string]error{
-			"Get":        errorOf(users.Get(t.Context(), "login:42")),
-			"GetMany":    errorOf(users.GetMany(t.Context(), []string{"login:42"})),
+			"Get":        ofGet,
+			"GetMany":    ofGetMany,
 			"Set":        users.Set(t.Context(), "login:42", "forged"),
 			"Invalidate": users.Invalidate(t.Context(), "login:42"),
 		} {
@@ -102,7 +104,7 @@ func TestKeyOfAnInnerCacheIsRefused(t *testing.T) {
 		Want(t, logins, "42", "secret")
 		Check(t, users.Set(t.Context(), "login", "a user's name"))
 
-		Check(t, logins.Close())
+		Check(t, logins.Close(t.Context()))
 		Check(t, users.Set(t.Context(), "login:7", "free again"))
 	})
 }
