@@ -112,7 +112,7 @@ func (c *Connector) closedGate(b *Backlog, slot uint16) *gate {
 func (c *Connector) provokeReply(b *Backlog, g *gate, slot uint16) {
 	var pinging sync.WaitGroup
 	for range c.queues.pings() {
-		ping := c.B().Ping().Build().ToPipe().SetSlot("any key") // without a key, it would take the first connection
+		ping := c.pingOfAnyConnection()
 		if slot < noKey {
 			ping = InSlot(ping, slot) // the slot leads to the cluster's node
 		}
@@ -122,4 +122,9 @@ func (c *Connector) provokeReply(b *Backlog, g *gate, slot uint16) {
 	if b.gate.Load() == g {
 		b.open(g)
 	}
+}
+
+// pingOfAnyConnection returns a PING for a random shared connection. Without a key, it would take the first one.
+func (c *Connector) pingOfAnyConnection() rueidis.Completed {
+	return c.B().Ping().Build().ToPipe().SetSlot("any key")
 }

@@ -1,0 +1,107 @@
+package overload_test
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+// A narrowConn carries 2 MB/s in each direction.
+type narrowConn struct{ net.Conn }
+
+const timePerByte = time.Second / 2_000_000
+
+func (c narrowConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	time.Sleep(time.Duration(n) * timePerByte)
+	return n, err
+}
+
+func (c narrowConn) Write(b []byte) (int, error) {
+	time.Sleep(time.Duration(len(b)) * timePerByte)
+	return c.Conn.Write(b)
+}
+
+// failuresAt makes calls at a steady rate, each with a deadline of a second. It returns when the last one has begun.
+func failuresAt(t *testing.T, perSecond, seconds int, call func(context.Context, string) error) (await func() int64) {
+	var failures atomic.Int64
+	var running sync.WaitGroup
+	for i := range perSecond * seconds {
+		running.Go(func() {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			if call(ctx, strconv.Itoa(i)) != nil {
+				failures.Add(1)
+			}
+		})
+		time.Sleep(time.Second / time.Duration(perSecond))
+	}
+	return func() int64 {
+		running.Wait()
+		return failures.Load()
+	}
+}
+
+// The usual traffic takes 40 % of the link, and the spike four times the link.
+func TestOverloadEndsWithItsCause(t *testing.T) {
+	login := strings.Repeat("x", 20_000)
+	for _, name := range []string{"Get", "Set"} {
+		RunVirtual(t, name, func(t *testing.T) {
+			server := StartMemory(t)
+			options := OptionsFor(server)
+			OneConnection(&options)
+			dial := options.Redis.DialCtxFn
+			options.Redis.DialCtxFn = func(ctx context.Context, to string, d *net.Dialer, c *tls.Config) (net.Conn, error) {
+				conn, err := dial(ctx, to, d, c)
+				return narrowConn{conn}, err
+			}
+			logins := NewCache(t, Open(t, options), nearcache.Config[string]{Codec: nearcache.String()})
+			call := func(ctx context.Context, key string) error { return logins.Set(ctx, key, login) }
+			if name == "Get" {
+				for _, key := range Numbered("", 2000) {
+					server.Do(t, "SET", Prefix+key, login)
+				}
+				call = func(ctx context.Context, key string) error { return errorOf(logins.Get(ctx, key, nearcache.BypassL1)) }
+			}
+			spike := failuresAt(t, 400, 5, call)
+			recovery := failuresAt(t, 40, 8, call)
+			if failures := failuresAt(t, 40, 2, call)(); failures > 0 {
+				t.Errorf("%d calls fail 8 s after the spike", failures)
+			}
+			if spike() == 0 {
+				t.Error("the spike was no overload")
+			}
+			recovery()
+		})
+	}
+}
+
+func TestSetThatIsNeverSentLeavesNoOldValue(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		cache := StringCache(t, Open(t, OptionsFor(server)), Always("new"))
+		Check(t, cache.Set(t.Context(), "k", "old"))
+		server.Freeze(memory.Data)
+		_ = cache.Set(t.Context(), "slow", "new")
+		time.Sleep(nearcache.DefaultRemoteTimeout + ms)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 100*ms)
+		defer cancel()
+		Mentions(t, cache.Set(ctx, "k", "new"), "was not sent")
+		server.Freeze(memory.None)
+		time.Sleep(5 * time.Second)
+		if value, held := Stored(t, server, Prefix+"k"); held {
+			t.Errorf("Redis still holds %s", value)
+		}
+	})
+}
