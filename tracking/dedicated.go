@@ -75,7 +75,7 @@ func (c *dedicatedConn) connect(
 		option.AuthCredentialsFn = func(about rueidis.AuthCredentialsContext) (rueidis.AuthCredentials, error) {
 			credentials, err := redis.AuthCredentialsFn(about)
 			if err != nil {
-				c.failure = &LinkError{Address: address, Step: "AuthCredentialsFn", Kind: ErrCredentials, Cause: err}
+				c.failure = &LinkError{Address: address, Step: "AuthCredentialsFn", Kind: ErrLinkDown, Cause: err}
 			}
 			c.renewAt = credentials.RefreshAfter
 			c.renew = func() rueidis.AuthCredentials {

@@ -18,7 +18,10 @@ import (
 
 const (
 	elastiCacheTokenLifetime = 15 * time.Minute // the longest that ElastiCache accepts
-	awsCredentialsTimeout    = 2 * time.Second  // at most Redis.Dialer.Timeout
+
+	// awsCredentialsTimeout only ends a request that hangs. A connection waits for Redis.Dialer.Timeout, and a later
+	// result serves the next connection.
+	awsCredentialsTimeout = time.Minute
 )
 
 // An ElastiCacheUser logs in with IAM, which needs TLS. This code follows AWS's documented format of the token, but has

@@ -90,3 +90,16 @@ func TestElastiCacheUserReportsWhatIsMissing(t *testing.T) {
 		t.Errorf("got %v, want an error that names the region", err)
 	}
 }
+
+func TestElastiCacheUserLeavesTheTimeoutToItsCaller(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		user := userWith(testKeys, nil)
+		user.AWS.Credentials = aws.CredentialsProviderFunc(func(ctx context.Context) (aws.Credentials, error) {
+			time.Sleep(20 * time.Second)
+			return testKeys, ctx.Err()
+		})
+		if _, err := user.Credentials(rueidis.AuthCredentialsContext{}); err != nil {
+			t.Error(err)
+		}
+	})
+}
