@@ -1,22 +1,37 @@
 package broadcast
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
+	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/redisbus"
+	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
 // A redisAdapter makes a transport of package redisbus a [Transport], a [Fencer] and a [Limiter]. That package cannot
 // import this one, so it has its own types.
-type redisAdapter struct{ redisbus.Transport }
+type redisAdapter struct {
+	redisbus.Transport
+	logger atomic.Pointer[slog.Logger] // that of the bus, once there is one
+}
 
-// adaptRedis wraps the result of a constructor of package redisbus.
-func adaptRedis(transport redisbus.Transport, err error) (Transport, error) {
+// adapt wraps the result of a constructor of package redisbus.
+func (a *redisAdapter) adapt(transport redisbus.Transport, err error) (Transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &redisAdapter{transport}, nil
+	a.Transport = transport
+	return a, nil
+}
+
+func (a *redisAdapter) logRefusedRenewal(err error) {
+	cmp.Or(a.logger.Load(), usercode.DefaultLogger(usercode.BusOption)).LogAttrs(
+		usercode.Advice(context.Background()), slog.LevelWarn,
+		"broadcast: Redis refuses new credentials on a subscribed connection, so a gap follows when the old ones expire: "+
+			"check AuthCredentialsFn, or use Streams if the server refuses every AUTH there", slog.Any("error", err))
 }
 
 // Capabilities implements [Transport].

@@ -60,8 +60,8 @@ type channelState struct {
 }
 
 // openSubscriber connects to a server. The connection lasts until it fails, close is called, or the router stops using
-// the server.
-func openSubscriber(server *redisServer, option rueidis.ClientOption) (*subscriberConn, error) {
+// the server. refused gets each refusal of renewed credentials.
+func openSubscriber(server *redisServer, option rueidis.ClientOption, refused func(error)) (*subscriberConn, error) {
 	socket, err := server.Dial(server.ctx)
 	if err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func openSubscriber(server *redisServer, option rueidis.ClientOption) (*subscrib
 		}
 		_ = socket.Close()
 	})
-	if err := c.handshake(option); err != nil {
+	if err := c.handshake(option, refused); err != nil {
 		c.close(err)
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func (c *subscriberConn) close(cause error) {
 }
 
 // handshake authenticates and names the connection, in RESP3 if possible.
-func (c *subscriberConn) handshake(option rueidis.ClientOption) (err error) {
+func (c *subscriberConn) handshake(option rueidis.ClientOption, refused func(error)) (err error) {
 	user := rueidis.AuthCredentials{Username: option.Username, Password: option.Password}
 	if option.AuthCredentialsFn != nil {
 		user, err = option.AuthCredentialsFn(rueidis.AuthCredentialsContext{Address: c.socket.RemoteAddr()})
@@ -132,18 +132,22 @@ func (c *subscriberConn) handshake(option rueidis.ClientOption) (err error) {
 			return err
 		}
 	}
-	c.running.Go(func() { c.renew(option, user.RefreshAfter) })
+	c.running.Go(func() { c.renew(option, user.RefreshAfter, refused) })
 	return nil
 }
 
 // renew authenticates again whenever the credentials are due for a refresh. dial.ShareCredentials sets that time, and
 // handles failed renewals.
-func (c *subscriberConn) renew(option rueidis.ClientOption, due time.Time) {
+//
+// A refusal here says nothing about the credentials. Valkey with a blocking auth module refuses every AUTH on a
+// subscribed connection.
+func (c *subscriberConn) renew(option rueidis.ClientOption, due time.Time, refused func(error)) {
+	dial.IgnoreRefusals(c.socket.RemoteAddr())
 	for !due.IsZero() && background.Pause(c.ctx, time.Until(due)) == nil {
 		user, _ := option.AuthCredentialsFn(rueidis.AuthCredentialsContext{Address: c.socket.RemoteAddr()})
 		if auth := resp.Auth(user.Username, user.Password); auth != nil {
 			if _, err := c.do(c.ctx, auth...); reply.Is(err, reply.BadCredentials) {
-				dial.Rejected(c.socket.RemoteAddr(), err)
+				refused(err)
 			}
 		}
 		due = user.RefreshAfter

@@ -49,7 +49,7 @@ func (t *pubSubTransport) changeLinks(change func()) {
 func (t *pubSubTransport) keepLink(server *redisServer) {
 	defer t.changeLinks(func() { delete(t.links, server) })
 	for pause := new(background.Backoff); ; {
-		c, err := openSubscriber(server, t.router.option)
+		c, err := openSubscriber(server, t.router.option, t.refused)
 		if err == nil {
 			err = t.watch(server, c, pause.Reset)
 			c.close(err)
@@ -68,7 +68,7 @@ func (t *pubSubTransport) keepLink(server *redisServer) {
 func (t *pubSubTransport) watch(server *redisServer, c *subscriberConn, up func()) (err error) {
 	roleConn := c
 	if !c.resp3 {
-		if roleConn, err = openSubscriber(server, t.router.option); err != nil {
+		if roleConn, err = openSubscriber(server, t.router.option, t.refused); err != nil {
 			return err
 		}
 		defer roleConn.close(nil)

@@ -109,10 +109,11 @@ type session struct {
 	cancel context.CancelFunc
 	ended  sync.Once
 
-	first   *grant // the credentials for the handshake
-	err     error  // why first is not valid
-	greeted atomic.Bool
-	current atomic.Pointer[grant] // the credentials that the connection got last
+	first      *grant // the credentials for the handshake
+	err        error  // why first is not valid
+	greeted    atomic.Bool
+	distrusted atomic.Bool           // see IgnoreRefusals
+	current    atomic.Pointer[grant] // the credentials that the connection got last
 }
 
 // newSession waits for the credentials of the handshake, until ctx ends.
@@ -176,13 +177,20 @@ func (s *session) end() {
 // remote address.
 func Rejected(remote net.Addr, refusal error) {
 	s := sessionOf(remote)
-	if s == nil || s.err != nil {
+	if s == nil || s.err != nil || s.distrusted.Load() {
 		return
 	}
 	g := s.current.Load()
 	s.issuer.reject(g)
 	if g != s.first { // log only a rejected renewal: a rejected handshake already fails its dial
 		s.issuer.warn(s.ctx, refusal)
+	}
+}
+
+// IgnoreRefusals makes Rejected ignore a connection from now on, so that its refusals discard no shared credentials.
+func IgnoreRefusals(remote net.Addr) {
+	if s := sessionOf(remote); s != nil {
+		s.distrusted.Store(true)
 	}
 }
 
