@@ -94,6 +94,7 @@ func (c *client) dialOne(url, purpose string) (*connection, error) {
 	if _, named := config.Properties["connection_name"]; !named {
 		config.Properties.SetClientConnectionName("nearcache " + c.options.Node + " " + purpose)
 	}
+	config.SASL = announcingLogins(url, config)
 	if config.TLSClientConfig != nil {
 		config.TLSClientConfig = config.TLSClientConfig.Clone()
 	}

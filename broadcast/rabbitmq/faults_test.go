@@ -387,8 +387,10 @@ func TestRefusals(t *testing.T) {
 		}
 	}
 	for problem, url := range map[string]string{
-		"no permission":   "amqp://" + user + ":secret@" + broker().Addr() + "/",
-		"no virtual host": rabbittest.URL(broker().Addr()) + "nowhere",
+		"no permission":                "amqp://" + user + ":secret@" + broker().Addr() + "/",
+		"no virtual host":              rabbittest.URL(broker().Addr()) + "nowhere",
+		"wrong password":               "amqp://" + user + ":wrong@" + broker().Addr() + "/",
+		"wrong password with AMQPLAIN": "amqp://" + user + ":wrong@" + broker().Addr() + "/?auth_mechanism=amqplain",
 	} {
 		for name, transport := range nodes(t, func(o *rabbitmq.Options) { o.URLs = []string{url} }) {
 			t.Run(problem+"/"+name, func(t *testing.T) {
