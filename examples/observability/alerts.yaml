@@ -175,6 +175,7 @@ groups:
           / on (job, nearcache_cache) group_left
           sum by (job, nearcache_cache) (rate(nearcache_load_duration_seconds_count[3m]))
           > 0.05
+          unless on (job, nearcache_cache) nearcache_load_stuck >= 1000
         for: 1m
         labels:
           severity: warning
@@ -186,6 +187,17 @@ groups:
             Check the source. timeout means Config.LoadTimeout, or a timeout inside your loader.
             canceled means that the readers left before the load ended. If no caller gets the error,
             the log has it under "nearcache: a loader failed". Otherwise see the log of your program.
+
+      - alert: NearcacheLoadsStuck
+        expr: max by (nearcache_name, instance, nearcache_cache) (nearcache_load_stuck) >= 1000
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}, {{ $labels.nearcache_cache }}: every miss fails, because {{ $value }} loads are stuck"
+          description: The loader or Compute ignores its context. The node starts no further call until some have returned.
+          action: >-
+            A goroutine dump shows where the calls wait. The node's health names the cache, and its log has
+            "did not return after". Restart the node to recover, and pass the context to every call in that function.
 
       - alert: NearcacheFailSafeServing
         expr: >-

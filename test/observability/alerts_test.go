@@ -41,6 +41,7 @@ func TestAlerts(t *testing.T) {
 		case "NearcacheLoadsFail", "NearcacheFailSafeServing", "NearcacheReplicaUnused", // no loader has failed yet, and no node reads a replica
 			"NearcacheRefused", "NearcacheLinkDown", "NearcacheInvalidationsWait", "NearcacheWriterForgets": // Redis refuses nothing, and no cache has a Shadow
 		case "NearcacheSourceBehind", "NearcacheSourceIncomplete": // no relay runs
+		case "NearcacheLoadsStuck": // no call was abandoned
 		default:
 			e.exists(rule.Expr)
 		}
@@ -123,6 +124,7 @@ func TestAlerts(t *testing.T) {
 		`nearcache_failsafe_served_total{nearcache_name="node-1",nearcache_cache="slow"}`:      {0, 1},
 		`nearcache_failsafe_served_total{nearcache_name="node-1",nearcache_cache="down"}`:      {0, 1},
 		`nearcache_undelivered_count{nearcache_name="node-1"}`:                                 {0, 100},
+		`nearcache_load_stuck{nearcache_name="node-1",nearcache_cache="hanging"}`:              {0, 100},
 		`nearcache_mirror_staleness_seconds{nearcache_name="node-1",nearcache_cache="flags"}`:  {0, 1},
 		`nearcache_mirror_staleness_seconds{nearcache_name="node-4",nearcache_cache="flags"}`:  {0, 1},
 		`nearcache_mirror_memory_usage_bytes{nearcache_name="node-7",nearcache_cache="flags"}`: {9, 9},
@@ -151,6 +153,7 @@ func TestAlerts(t *testing.T) {
 		"NearcacheLinkFlapping":       {"nearcache_name", "node-6"},
 		"NearcacheFailSafeServing":    {"nearcache_cache", "slow"},
 		"NearcacheMirrorBehind":       {"nearcache_name", "node-4"},
+		"NearcacheLoadsStuck":         {"nearcache_cache", "hanging"},
 	} {
 		if found := e.query(rules[name].Expr); len(found) != 1 || found[0].Metric.Get(about[0]) != about[1] {
 			t.Errorf("%s is to speak of %s and nothing else: %v", name, about[1], found)
@@ -159,8 +162,8 @@ func TestAlerts(t *testing.T) {
 	if found := e.query(rules["NearcacheSourceBehind"].Expr); len(found) != 2 {
 		t.Errorf("NearcacheSourceBehind must fire for an old change and for a failing relay: %v", found)
 	}
-	if len(rules) != 24 {
-		t.Errorf("%d alerts, of which 24 are tried here", len(rules))
+	if len(rules) != 25 {
+		t.Errorf("%d alerts, of which 25 are tried here", len(rules))
 	}
 }
 

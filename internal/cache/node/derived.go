@@ -17,6 +17,7 @@ type Derived struct {
 	SetBypass func(flags uint8)
 	Snapshot  func() telemetry.CacheSnapshot
 	Hits      func() uint64
+	Blocked   func() error // see loadcall.Runner.Blocked
 }
 
 // RegisterDerived adds a cache of derived values, and returns the L1 shard for its entries. That part of L1 has no

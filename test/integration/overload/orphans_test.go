@@ -166,13 +166,16 @@ func TestMaxConcurrentLoadsLimitsHangingRefreshes(t *testing.T) {
 func direct(t *testing.T, kind string, load func(context.Context, string) (string, error)) (getter, *Logs) {
 	options, log := OptionsFor(StartMemory(t)), new(Logs)
 	options.Logger = log.Logger()
-	client := Open(t, options)
+	return onClient(t, Open(t, options), kind, load), log
+}
+
+func onClient(t *testing.T, client *nearcache.Client, kind string, load func(context.Context, string) (string, error)) getter {
 	if kind == "typed" {
-		return StringCache(t, client, load), log
+		return StringCache(t, client, load)
 	}
 	pages, err := derived.New(client, derived.Config[string, string]{Name: "pages", Compute: load})
 	Check(t, err)
-	return pages, log
+	return pages
 }
 
 var kinds = []string{"typed", "derived"}

@@ -94,3 +94,27 @@ func TestCloseAbandonsAComputationSilently(t *testing.T) {
 		time.Sleep(3 * time.Second)
 	})
 }
+
+func TestHealthReportsTheLimitOfStuckCalls(t *testing.T) {
+	for _, kind := range kinds {
+		RunVirtual(t, kind, func(t *testing.T) {
+			client := Open(t, OptionsFor(StartMemory(t)))
+			cache := onClient(t, client, kind, func(_ context.Context, key string) (string, error) {
+				time.Sleep(time.Minute)
+				return key, nil
+			})
+			wantReport := func(want bool) {
+				t.Helper()
+				if reason := client.Health().Reason; strings.Contains(reason, "are stuck") != want {
+					t.Errorf("the reason is %q", reason)
+				}
+			}
+			readAll(t, cache, Numbered("", maxStuck-1))
+			wantReport(false)
+			readAll(t, cache, []string{"last"})
+			wantReport(true)
+			time.Sleep(time.Minute)
+			wantReport(false)
+		})
+	}
+}
