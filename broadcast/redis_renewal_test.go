@@ -14,8 +14,8 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/broadcasttest"
+	"github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
-	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
 // A pickyConn makes Redis refuse each AUTH after SUBSCRIBE, as Valkey does with a blocking auth module.
@@ -51,7 +51,7 @@ func TestRefusalOnASubscribedConnectionDiscardsNoToken(t *testing.T) {
 		renewals.Add(1)
 		return rueidis.AuthCredentials{Username: "app", Password: "second", RefreshAfter: time.Now().Add(time.Hour)}, nil
 	}
-	var logs testutil.Logs
+	logs := new(harness.Logs)
 	transport := must1[broadcast.Transport](t)(broadcast.NewRedisPubSub(broadcast.RedisOptions{Client: option}))
 	bus, r := newBus(t, broadcast.Options{Transport: transport, Logger: logs.Logger()}), broadcasttest.NewRecorder(nil)
 	subscribe(t, bus, r.Handler(), broadcast.ReceiveOwn())
