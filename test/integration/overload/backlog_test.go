@@ -3,6 +3,7 @@ package overload_test
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"net"
 	"strconv"
 	"strings"
@@ -86,22 +87,47 @@ func TestOverloadEndsWithItsCause(t *testing.T) {
 	}
 }
 
+// stallData makes a node hold its Sets back, until the data connections thaw.
+func stallData(t *testing.T, server *Memory, cache *nearcache.Cache[string]) {
+	server.Freeze(memory.Data)
+	_ = cache.Set(t.Context(), "slow", "new")
+	time.Sleep(nearcache.DefaultRemoteTimeout + ms)
+}
+
 func TestSetThatIsNeverSentLeavesNoOldValue(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		server := StartMemory(t)
 		cache := StringCache(t, Open(t, OptionsFor(server)), Always("new"))
 		Check(t, cache.Set(t.Context(), "k", "old"))
-		server.Freeze(memory.Data)
-		_ = cache.Set(t.Context(), "slow", "new")
-		time.Sleep(nearcache.DefaultRemoteTimeout + ms)
+		stallData(t, server, cache)
 
-		ctx, cancel := context.WithTimeout(t.Context(), 100*ms)
+		cause := errors.New("the request is over")
+		ctx, cancel := context.WithTimeoutCause(t.Context(), 100*ms, cause)
 		defer cancel()
-		Mentions(t, cache.Set(ctx, "k", "new"), "was not sent")
+		err := cache.Set(ctx, "k", "new")
+		if Mentions(t, err, "was not sent"); !errors.Is(err, cause) {
+			t.Errorf("%v lacks the cause", err)
+		}
 		server.Freeze(memory.None)
 		time.Sleep(5 * time.Second)
 		if value, held := Stored(t, server, Prefix+"k"); held {
 			t.Errorf("Redis still holds %s", value)
 		}
+	})
+}
+
+func TestSetOfACacheWithOnlyGetFuncIsNotHeldBack(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		carts := StringCache(t, Open(t, OptionsFor(server)), nil)
+		Check(t, errorOf(carts.GetFunc(t.Context(), "k", Always("empty"))))
+		stallData(t, server, carts)
+
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(10*ms, cancel)
+		_ = carts.Set(ctx, "k", "a book")
+		server.Freeze(memory.None)
+		time.Sleep(5 * time.Second)
+		Want(t, carts, "k", "a book")
 	})
 }
