@@ -33,6 +33,17 @@ func (c narrowConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
+func behindNarrowLink(t *testing.T, server *Memory) *nearcache.Cache[string] {
+	options := OptionsFor(server)
+	OneConnection(&options)
+	dial := options.Redis.DialCtxFn
+	options.Redis.DialCtxFn = func(ctx context.Context, to string, d *net.Dialer, c *tls.Config) (net.Conn, error) {
+		conn, err := dial(ctx, to, d, c)
+		return narrowConn{conn}, err
+	}
+	return NewCache(t, Open(t, options), nearcache.Config[string]{Codec: nearcache.String()})
+}
+
 // failuresAt makes calls at a steady rate, each with a deadline of a second. It returns when the last one has begun.
 func failuresAt(t *testing.T, perSecond, seconds int, call func(context.Context, string) error) (await func() int64) {
 	var failures atomic.Int64
@@ -59,14 +70,7 @@ func TestOverloadEndsWithItsCause(t *testing.T) {
 	for _, name := range []string{"Get", "Set"} {
 		RunVirtual(t, name, func(t *testing.T) {
 			server := StartMemory(t)
-			options := OptionsFor(server)
-			OneConnection(&options)
-			dial := options.Redis.DialCtxFn
-			options.Redis.DialCtxFn = func(ctx context.Context, to string, d *net.Dialer, c *tls.Config) (net.Conn, error) {
-				conn, err := dial(ctx, to, d, c)
-				return narrowConn{conn}, err
-			}
-			logins := NewCache(t, Open(t, options), nearcache.Config[string]{Codec: nearcache.String()})
+			logins := behindNarrowLink(t, server)
 			call := func(ctx context.Context, key string) error { return logins.Set(ctx, key, login) }
 			if name == "Get" {
 				for _, key := range Numbered("", 2000) {
@@ -85,6 +89,25 @@ func TestOverloadEndsWithItsCause(t *testing.T) {
 			recovery()
 		})
 	}
+}
+
+// The link idles for a round trip in each round, so the rounds alone could never carry this node's traffic.
+func TestPacingEndsOnABusyDistantNode(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server, login := StartMemory(t), strings.Repeat("x", 10_000)
+		logins := behindNarrowLink(t, server)
+		server.SetLatency(200 * ms)
+		set := func(ctx context.Context, key string) error { return logins.Set(ctx, key, login) }
+		burst := failuresAt(t, 700, 1, set)
+		recovery := failuresAt(t, 140, 20, set)
+		if failures := failuresAt(t, 140, 2, set)(); failures > 0 {
+			t.Errorf("%d calls fail 20 s after the burst", failures)
+		}
+		if burst() == 0 {
+			t.Error("the burst was no overload")
+		}
+		recovery()
+	})
 }
 
 // stallData makes a node hold its Sets back, until the data connections thaw.
