@@ -384,12 +384,12 @@ func TestGuarantee3ReadYourWrites(t *testing.T) {
 	t.Run("of another cache of the node", func(t *testing.T) {
 		t.Parallel()
 		n := StartNetwork(t, func(o *nearcache.Options) { o.MaxStaleness = Endless })
-		narrow := NewCache(t, n.Client, nearcache.Config[string]{Name: "narrow", Prefix: Prefix + "n:", Codec: nearcache.String()})
+		narrow := NewCache(t, n.Client, nearcache.Config[string]{Name: "narrow", Prefix: Prefix + "n-", Codec: nearcache.String()})
 		Check(t, narrow.Set(t.Context(), "x", "old"))
-		Warm(t, n.Cache, "n:x", "old") // both caches have the same Redis key
+		Warm(t, n.Cache, "n-x", "old") // both caches have the same Redis key
 		n.Proxy.Hold(WholeLink...)
 		Check(t, narrow.Set(t.Context(), "x", "new"))
-		Want(t, n.Cache, "n:x", "new")
+		Want(t, n.Cache, "n-x", "new")
 	})
 
 	for _, write := range []struct {

@@ -300,9 +300,9 @@ func TestARepeatSparesWhatOnlyRedisHolds(t *testing.T) {
 		plain := nearcache.Config[string]{Codec: nearcache.String()}
 		defaults, closed := cacheUnder("defaults", plain), cacheUnder("closed", f.config())
 		outer := cacheUnder("outer", f.config())
-		cacheUnder("outer:inner", plain)
 		_, err := defaults.GetFunc(ctx, "k", Always("empty"))
 		Check(t, errors.Join(err, defaults.Delete(ctx, "k"), outer.Delete(ctx, "inner:k")))
+		cacheUnder("outer:inner", plain) // from now on, outer refuses that key
 		Check(t, errors.Join(closed.Delete(ctx, "k"), closed.Close(ctx)))
 		Check(t, errors.Join(f.writer.Invalidate(ctx, Prefix+"foreign"), f.writer.Forget(ctx, Prefix+"forgotten")))
 		keys := []string{"defaults:k", "outer:inner:k", "closed:k", "foreign", "forgotten"}

@@ -218,12 +218,12 @@ func TestInvalidatePrefix(t *testing.T) {
 	client := Open(t, OptionsFor(server))
 	var version atomic.Int64
 	cache := NewCache(t, client, sourced(&version))
-	SetAll(t, server, Numbered(Prefix+"row*", 1500), func(int) string { return "0" })
+	SetAll(t, server, Numbered(Prefix+"r*w", 1500), func(int) string { return "0" })
 	server.Do(t, "SET", Prefix+"rows", "other")
-	Want(t, cache, "row*7", "0")
+	Want(t, cache, "r*w7", "0")
 	version.Store(1)
-	Check(t, client.InvalidatePrefix(t.Context(), Prefix+"row*"))
-	Want(t, cache, "row*7", "1 row*7")
+	Check(t, client.InvalidatePrefix(t.Context(), Prefix+"r*w"))
+	Want(t, cache, "r*w7", "1 r*w7")
 	Want(t, cache, "rows", "other")
 	tagged, err := nearcache.NewTagged(client, func() nearcache.Config[string] {
 		config := sourced(&version)
