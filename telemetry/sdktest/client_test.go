@@ -520,6 +520,7 @@ func TestEventsOfTrouble(t *testing.T) {
 		o.RemoteTimeout = 3 * time.Second
 		c.FailSafe.MaxAge = time.Hour
 		c.Shadow = nearcache.Shadow{SampleRate: 1, MaxPerSecond: 1000}
+		c.DetachedRefresh = true
 		c.Codec = nearcache.Codec[string]{
 			Encode: func(s string) ([]byte, error) { return []byte(s), nil },
 			Decode: func(data []byte) (string, error) {

@@ -162,6 +162,7 @@ func openNode(ctx context.Context, config nodeConfig, login *rig.Credentials, so
 	if config.Ahead {
 		for _, c := range []class{sourced, tagged} {
 			configs[c].RefreshAhead, configs[c].LocalTTL = 0.5, sourcedLife/2
+			configs[c].DetachedRefresh = true
 			configs[c].LoadMany = func(ctx context.Context, names []string) (map[string]*item, error) {
 				items := make(map[string]*item, len(names))
 				for _, name := range names {
@@ -181,6 +182,7 @@ func openNode(ctx context.Context, config nodeConfig, login *rig.Credentials, so
 		// Whatever else a cache may have on at once.
 		all := &configs[sourced]
 		all.Jitter, all.StaleWhileRevalidate, all.RefreshInvalidated, all.MaxValueBytes = 0.2, sourcedLife, 1000, 1<<20
+		all.DetachedRefresh = true
 		all.Shadow = nearcache.Shadow{SampleRate: 0.01, MaxPerSecond: 50}
 		all.Entry = func(string, *item) nearcache.EntryOptions { return nearcache.EntryOptions{LocalTTL: sourcedLife} }
 		all.Clone = func(i *item) *item { other := *i; return &other }

@@ -16,9 +16,8 @@ const sessionBytes = 64 << 10
 
 var (
 	// These caches refresh each hot item several times a second.
-	oftenDue   = config{TTL: time.Second, RefreshAhead: 0.8}
-	oftenStale = config{TTL: 200 * time.Millisecond, StaleWhileRevalidate: time.Minute}
-	detached   = config{TTL: 200 * time.Millisecond, StaleWhileRevalidate: time.Minute, DetachedRefresh: true}
+	oftenDue   = config{TTL: time.Second, DetachedRefresh: true, RefreshAhead: 0.8}
+	oftenStale = config{TTL: 200 * time.Millisecond, DetachedRefresh: true, StaleWhileRevalidate: time.Minute}
 )
 
 // In these workloads, each reader passes its own loader.
@@ -29,7 +28,7 @@ var perCallWorkloads = []workload{
 	reading("PerCall_feed", perCall(onRedis, config{}, feedKeys)),
 	reading("PerCall_hasty", perCall(onRedis, config{}, mixedKeys)).within(hasty),
 	reading("PerCall_refresh", perCall(onRedis, oftenDue, hotKeys)),
-	reading("PerCall_detached", perCall(onRedis, detached, hotKeys)),
+	reading("PerCall_detached", perCall(onRedis, oftenStale, hotKeys)),
 	reading("PerCall_reread", perCall(onRedis, config{RefreshInvalidated: 50, SourceLag: time.Second}, hotKeys)),
 	reading("PerCall_Shadow", perCall(verified, shadowed, hotKeys)),
 	reading("PerCall_FailSafe", perCall(onRedis, config{FailSafe: failSafe}, hotKeys)),
@@ -91,7 +90,7 @@ func withoutLoadPerCall(w *world) call {
 
 // keyedTags reads a Tagged through a Keyed. Each of the two wraps the reader's loader.
 func keyedTags(w *world) call {
-	items := w.configure("items", config{LoadPerCall: true, TTL: time.Second, RefreshAhead: 0.8})
+	items := w.configure("items", config{LoadPerCall: true, TTL: time.Second, DetachedRefresh: true, RefreshAhead: 0.8})
 	tagged, err := nearcache.NewTagged(w.newNode(onRedis), items, groupOf)
 	Check(w.t, err)
 	c, err := nearcache.NewKeyed[string](tagged)

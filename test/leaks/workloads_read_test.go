@@ -19,10 +19,10 @@ var (
 	failSafe = nearcache.FailSafe{MaxAge: time.Hour, SoftTimeout: 60 * time.Millisecond}
 
 	retryAfter = config{FailSafe: nearcache.FailSafe{MaxAge: time.Hour, RetryAfter: 100 * time.Millisecond}}
-	refreshing = config{RefreshAhead: 0.5, RefreshInvalidated: 50}
+	refreshing = config{DetachedRefresh: true, RefreshAhead: 0.5, RefreshInvalidated: 50}
 	twoLoads   = config{MaxConcurrentLoads: 2}
 	shadowed   = config{
-		TTL: 500 * time.Millisecond, StaleWhileRevalidate: time.Minute, Shadow: nearcache.Shadow{SampleRate: 1},
+		TTL: 500 * time.Millisecond, DetachedRefresh: true, StaleWhileRevalidate: time.Minute, Shadow: nearcache.Shadow{SampleRate: 1},
 	}
 
 	verified = nearcache.Options{
@@ -227,8 +227,8 @@ func nestedBatches(w *world) call {
 
 func nestedRefreshes(w *world) call {
 	pages := newPages(w,
-		config{RefreshAhead: 0.8, FailSafe: failSafe},
-		config{RefreshAhead: 0.8, FailSafe: failSafe, RefreshInvalidated: 100},
+		config{DetachedRefresh: true, RefreshAhead: 0.8, FailSafe: failSafe},
+		config{DetachedRefresh: true, RefreshAhead: 0.8, FailSafe: failSafe, RefreshInvalidated: 100},
 		readHotKeys)
 	return func(ctx context.Context, i int) error { return readHotKeys(ctx, pages, i) }
 }

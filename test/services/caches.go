@@ -22,7 +22,7 @@ type features struct {
 	GetFunc     bool // readers pass the loader to GetFunc and GetManyFunc
 	LoadPerCall bool // in all caches without Update; their readers pass the loader, also without GetFunc
 
-	DetachedRefresh bool // in all caches whose keys name the tenant; off with RequestScoped and Baggage
+	DetachedRefresh bool // in all caches whose keys name the tenant, and other refreshes are RequestScoped; off with RequestScoped and Baggage
 	KeyTracking     bool // all nodes but the first have RequireKeyTracking
 
 	// The uncached service has the following features too.
@@ -50,7 +50,7 @@ func choose(seed int) (framework, features) {
 		RefreshAhead: refresh == 0, StaleWhileRevalidate: refresh == 1, RefreshInvalidated: coin(),
 		Shadow: coin(), FailSafe: coin(), NegativeTTL: coin(), MaxConcurrentLoads: coin(),
 		LoadMany: coin(), GetFunc: coin(), Tags: coin() && mayTag, RequestScoped: seed%5 == 4, KeyTracking: coin(),
-		DetachedRefresh: seed%5 == 2, LoadPerCall: seed%9 == 1 || seed%9 == 2 || seed%9 == 4,
+		DetachedRefresh: seed%5 == 0 || seed%5 == 2, LoadPerCall: seed%9 == 1 || seed%9 == 2 || seed%9 == 4,
 		Baggage: seed%5 == 3, Transaction: transaction, Dataloader: coin() && !transaction,
 	}
 }
@@ -80,7 +80,9 @@ func newStore[V any](t *testing.T, n node, config nearcache.Config[V]) store[V] 
 	config.Prefix = harness.Prefix + config.Name + ":"
 	config.LoadTimeout = harness.Slow
 	config.TTL = time.Second
-	config.RequestScoped = n.RequestScoped
+	detaches := n.DetachedRefresh && config.Name != "devices" // the key of a device is a UUID
+	hasRefreshes := n.RefreshAhead || n.StaleWhileRevalidate || n.RefreshInvalidated
+	config.RequestScoped = n.RequestScoped || hasRefreshes && !detaches
 	if n.RefreshAhead {
 		config.RefreshAhead = 0.75
 	}
@@ -90,7 +92,7 @@ func newStore[V any](t *testing.T, n node, config nearcache.Config[V]) store[V] 
 	if n.RefreshInvalidated {
 		config.RefreshInvalidated = 1000
 	}
-	if n.Shadow {
+	if n.Shadow && detaches {
 		config.Shadow = nearcache.Shadow{SampleRate: 0.2}
 	}
 	if n.NegativeTTL {
@@ -99,7 +101,7 @@ func newStore[V any](t *testing.T, n node, config nearcache.Config[V]) store[V] 
 	if n.MaxConcurrentLoads {
 		config.MaxConcurrentLoads = 2
 	}
-	if n.DetachedRefresh && config.Name != "devices" { // the key of a device is a UUID
+	if detaches {
 		detach(&config)
 	}
 	tagged := n.Tags && config.Store == nil

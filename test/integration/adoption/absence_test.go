@@ -93,6 +93,7 @@ func TestMissingRowLeavesItsBatchAlone(t *testing.T) {
 	RunVirtual(t, "a refresh", func(t *testing.T) {
 		server, config := StartMemory(t), (&table{absence: errNoRows}).config()
 		config.TTL, config.RefreshAhead = time.Minute, 0.5
+		config.DetachedRefresh = true
 		cache := NewCache(t, Open(t, OptionsFor(server)), config)
 		for _, key := range keys {
 			Check(t, cache.Set(t.Context(), key, "old"))

@@ -137,6 +137,7 @@ func TestStaleWhileRevalidatePostponesTheMiss(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		config := tokenConfig(new(issuer).load)
 		config.StaleWhileRevalidate = time.Minute
+		config.DetachedRefresh = true
 		tokens := NewCache(t, Open(t, OptionsFor(withOldToken(t))), config)
 		time.Sleep(119 * time.Second)
 		got, err := tokens.Get(t.Context(), "k")

@@ -153,6 +153,7 @@ func everythingTyped(ctx context.Context, client *nearcache.Client) error {
 	config.Name, config.Prefix = "loading", Prefix+"loading:"
 	config.Load = func(_ context.Context, key string) (string, error) { return "loaded " + key, nil }
 	config.RefreshAhead = 0.999
+	config.DetachedRefresh = true
 	config.NegativeTTL = time.Minute
 	config.LoadTimeout = Slow
 	loading, err := nearcache.New(client, config)

@@ -88,7 +88,7 @@ func isWriteMarker(t *testing.T, s sample) {
 
 func obeysRefreshLock(t *testing.T, s sample) {
 	_, client := s.start(t)
-	config := textConfig{Codec: nearcache.String(), TTL: time.Hour, RefreshAhead: 0.5, Load: Always("refreshed")}
+	config := textConfig{Codec: nearcache.String(), TTL: time.Hour, DetachedRefresh: true, RefreshAhead: 0.5, Load: Always("refreshed")}
 	cache := NewCache(t, client, config)
 	for range leaseWait / time.Second {
 		Want(t, cache, "a", "old")

@@ -25,7 +25,7 @@ func defaultLog[V any](t *testing.T, value V, refresh func() error) string {
 		Check(t, err)
 		defer CloseNode(t, client)
 		cache := NewCache(t, client, nearcache.Config[V]{
-			TTL: time.Second, StaleWhileRevalidate: time.Hour,
+			TTL: time.Second, DetachedRefresh: true, StaleWhileRevalidate: time.Hour,
 			Load: func(ctx context.Context, _ string) (V, error) {
 				if _, refreshes := nearcache.Previous[V](ctx); refreshes && refresh != nil {
 					return value, refresh()

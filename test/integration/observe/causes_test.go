@@ -30,7 +30,7 @@ func TestLoadsAndExpiryDoNotCountAsWrites(t *testing.T) {
 		RunVirtual(t, name, func(t *testing.T) {
 			server := StartMemory(t)
 			client := Open(t, OptionsFor(server))
-			cache := NewCache(t, client, nearcache.Config[string]{Load: loadKey, TTL: 2 * time.Second, StaleWhileRevalidate: revalidate})
+			cache := NewCache(t, client, nearcache.Config[string]{Load: loadKey, TTL: 2 * time.Second, DetachedRefresh: true, StaleWhileRevalidate: revalidate})
 			Warm(t, cache, "k", "k")
 			time.Sleep(3 * time.Second)
 			Want(t, cache, "k", "k")

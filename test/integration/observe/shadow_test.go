@@ -22,7 +22,7 @@ func TestShadow(t *testing.T) {
 		source := NewSource(map[string]string{"a": "1"})
 		var broken atomic.Bool
 		cache := NewCache(t, client, nearcache.Config[string]{
-			Name: "test", Prefix: Prefix, Codec: nearcache.String(), Shadow: nearcache.Shadow{SampleRate: 1, MaxPerSecond: 1000},
+			Name: "test", Prefix: Prefix, Codec: nearcache.String(), DetachedRefresh: true, Shadow: nearcache.Shadow{SampleRate: 1, MaxPerSecond: 1000},
 			Load: func(ctx context.Context, key string) (string, error) {
 				if broken.Load() {
 					return "", errors.New("the database is away")
@@ -61,7 +61,7 @@ func TestShadowComparesAbsences(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		client, source := Open(t, OptionsFor(StartRedis(t))), NewSource(map[string]string{})
 		cache := NewCache(t, client, nearcache.Config[string]{
-			Codec: nearcache.String(), NegativeTTL: time.Hour, Load: source.Load, Shadow: nearcache.Shadow{SampleRate: 1},
+			Codec: nearcache.String(), NegativeTTL: time.Hour, Load: source.Load, DetachedRefresh: true, Shadow: nearcache.Shadow{SampleRate: 1},
 		})
 		read := func() nearcache.ShadowStats {
 			t.Helper()
@@ -93,8 +93,8 @@ func TestShadowOfEncryptedValues(t *testing.T) {
 	first := time.Now()
 	updated.Store(&first)
 	cache := NewCache(t, client, nearcache.Config[person]{
-		Shadow: nearcache.Shadow{SampleRate: 1, MaxPerSecond: 1000},
-		Load:   func(context.Context, string) (person, error) { return person{*updated.Load()}, nil },
+		DetachedRefresh: true, Shadow: nearcache.Shadow{SampleRate: 1, MaxPerSecond: 1000},
+		Load: func(context.Context, string) (person, error) { return person{*updated.Load()}, nil },
 		Codec: nearcache.Codec[person]{
 			Encode: func(v person) ([]byte, error) {
 				data, err := json.Marshal(v)

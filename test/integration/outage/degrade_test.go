@@ -476,7 +476,7 @@ func TestDegradeRefreshesAhead(t *testing.T) {
 		options := OptionsFor(server)
 		Degrading(&options, time.Minute)
 		items := NewSource(map[string]string{"k": "one"})
-		cache := NewCache(t, Open(t, options), nearcache.Config[string]{Codec: nearcache.String(), Load: items.Load, TTL: 20 * time.Second, RefreshAhead: 0.5})
+		cache := NewCache(t, Open(t, options), nearcache.Config[string]{Codec: nearcache.String(), Load: items.Load, TTL: 20 * time.Second, DetachedRefresh: true, RefreshAhead: 0.5})
 		Want(t, cache, "k", "one")
 		items.Set("k", "two")
 		time.Sleep(11 * time.Second) // into the last half of its TTL

@@ -330,6 +330,7 @@ func TestRequireBusAnnouncesARefresh(t *testing.T) {
 		config := nearcache.Config[string]{Codec: nearcache.String(), Load: f.source.Load, TTL: 10 * time.Second}
 		reads := NewCache(t, reader.Client, config)
 		config.RefreshAhead = 0.5
+		config.DetachedRefresh = true
 		refreshes := NewCache(t, writer.Client, config)
 		Warm(t, refreshes, "k", "old")
 		Warm(t, reads, "k", "old")

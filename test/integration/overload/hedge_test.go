@@ -58,7 +58,7 @@ func TestSlowLoadOfALiveNodeIsNotRepeated(t *testing.T) {
 func TestSlowRefreshOfALiveNodeIsNotRepeated(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		db, server := &source{took: 4 * time.Second}, StartMemory(t)
-		config := nearcache.Config[string]{Load: db.load, TTL: 2 * time.Second, RefreshAhead: 0.5}
+		config := nearcache.Config[string]{Load: db.load, TTL: 2 * time.Second, DetachedRefresh: true, RefreshAhead: 0.5}
 		first, second := newNode(t, server, config), newNode(t, server, config)
 		Check(t, first.Set(t.Context(), "k", "old"))
 		time.Sleep(1500 * ms)

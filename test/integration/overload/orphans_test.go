@@ -134,7 +134,7 @@ func (n partlySick) setDue(t *testing.T) (keys []string) {
 
 func TestLimitNeitherCountsNorCancelsRefreshes(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
-		n := newPartlySick(t, 3*time.Second, nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5})
+		n := newPartlySick(t, 3*time.Second, nearcache.Config[string]{TTL: time.Minute, DetachedRefresh: true, RefreshAhead: 0.5})
 		Want(t, n.Cache, "quick", "quick")
 		keys, cold := n.setDue(t), Numbered("slow and cold", 2)
 		for _, key := range keys {
@@ -153,7 +153,7 @@ func TestLimitNeitherCountsNorCancelsRefreshes(t *testing.T) {
 // Nothing else limits refreshes, so the manual advises MaxConcurrentLoads.
 func TestMaxConcurrentLoadsLimitsHangingRefreshes(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
-		n := newPartlySick(t, time.Hour, nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5, MaxConcurrentLoads: 4})
+		n := newPartlySick(t, time.Hour, nearcache.Config[string]{TTL: time.Minute, DetachedRefresh: true, RefreshAhead: 0.5, MaxConcurrentLoads: 4})
 		for _, key := range n.setDue(t) {
 			Check(t, errorOf(n.Get(within(t, 100*ms), key)))
 		}

@@ -29,9 +29,7 @@ func TestHangingSourceParksNoGoroutines(t *testing.T) {
 	type config = nearcache.Config[string]
 	for name, c := range map[string]config{
 		"StaleWhileRevalidate": {TTL: time.Minute, StaleWhileRevalidate: time.Hour},
-		"DetachedRefresh":      {TTL: time.Minute, StaleWhileRevalidate: time.Hour, DetachedRefresh: true},
 		"GetFunc":              {TTL: time.Minute, StaleWhileRevalidate: time.Hour},
-		"GetFunc, detached":    {TTL: time.Minute, StaleWhileRevalidate: time.Hour, DetachedRefresh: true},
 		"RefreshAhead":         {TTL: 10 * time.Minute, RefreshAhead: 0.9},
 		"RefreshInvalidated":   {TTL: time.Hour, RefreshInvalidated: 10_000},
 		"Shadow":               {TTL: time.Hour, Shadow: nearcache.Shadow{SampleRate: 1, MaxPerSecond: 1000}},
@@ -39,7 +37,7 @@ func TestHangingSourceParksNoGoroutines(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			VirtualAlone(t, func(t *testing.T) {
 				var source hangingSource
-				c.Codec, c.Load = nearcache.String(), source.load
+				c.Codec, c.Load, c.DetachedRefresh = nearcache.String(), source.load, true
 				client, keys := Open(t, OptionsFor(StartMemory(t))), Numbered("", *dueKeys)
 				cache := NewCache(t, client, c)
 				Check(t, cache.Warm(t.Context(), slices.Values(keys), nearcache.BulkOptions{}))
@@ -47,7 +45,7 @@ func TestHangingSourceParksNoGoroutines(t *testing.T) {
 				source.until.Store(new(t.Context()))
 				goroutinesBefore, bytesBefore := runtime.NumGoroutine(), liveBytes()
 
-				usesGetFunc := strings.HasPrefix(name, "GetFunc")
+				usesGetFunc := name == "GetFunc"
 				var bodies []weak.Pointer[requestBody]
 				for _, key := range keys {
 					body := new(requestBody)
@@ -74,7 +72,7 @@ func TestHangingSourceParksNoGoroutines(t *testing.T) {
 				requests := len(lists.Filter(bodies, func(p weak.Pointer[requestBody]) bool { return p.Value() != nil }))
 				t.Logf("%d loads hang; the node keeps %d goroutines, %d requests and %d MiB more",
 					source.hung.Load(), goroutines, requests, bytes>>20)
-				if c.DetachedRefresh && !usesGetFunc && requests > 0 {
+				if !usesGetFunc && requests > 0 {
 					t.Error("a detached refresh keeps context values")
 				}
 				if source.hung.Load() == 0 || goroutines > maxGoroutines || requests > maxRequests {
@@ -86,28 +84,32 @@ func TestHangingSourceParksNoGoroutines(t *testing.T) {
 }
 
 // A job reads more due keys than the limit of waiting readers, in a loop of Get, from a slow and healthy source.
-func TestLoopOverDueKeysIsLimitedOnlyByContextValues(t *testing.T) {
-	for name, detached := range map[string]bool{"DetachedRefresh": true, "with context values": false} {
+func TestLoopOverDueKeysIsLimitedOnlyByClosures(t *testing.T) {
+	for name, usesGetFunc := range map[string]bool{"Get": false, "GetFunc": true} {
 		RunVirtual(t, name, func(t *testing.T) {
 			var logs Logs
 			db, options := &source{took: 5 * ms}, OptionsFor(StartMemory(t))
 			options.Logger = logs.Logger()
 			client, keys := Open(t, options), Numbered("", 2500)
 			cache := NewCache(t, client, nearcache.Config[string]{
-				Load: db.load, TTL: time.Minute, StaleWhileRevalidate: time.Hour, DetachedRefresh: detached,
+				Load: db.load, TTL: time.Minute, StaleWhileRevalidate: time.Hour, DetachedRefresh: true,
 			})
 			Check(t, cache.Warm(t.Context(), slices.Values(keys), nearcache.BulkOptions{}))
 			time.Sleep(2 * time.Minute)
 			for _, key := range keys {
-				Check(t, errorOf(cache.Get(context.WithValue(t.Context(), bodyKey{}, key), key)))
+				if ctx := context.WithValue(t.Context(), bodyKey{}, key); usesGetFunc {
+					Check(t, errorOf(cache.GetFunc(ctx, key, db.load)))
+				} else {
+					Check(t, errorOf(cache.Get(ctx, key)))
+				}
 			}
 			time.Sleep(10 * time.Second)
 
 			stats := StatsOf(client)
-			warnings := strings.Count(logs.String(), "set Config.LoadMany, or set Config.DetachedRefresh if the loader needs no")
+			warnings := strings.Count(logs.String(), "use Get in place of GetFunc")
 			refreshedAll := stats.Refreshes == uint64(len(keys)) && warnings == 0
 			refusedSome := stats.RefreshesRefused > 1 && warnings == 1
-			if refreshedAll != detached || refusedSome == detached {
+			if refreshedAll == usesGetFunc || refusedSome != usesGetFunc {
 				t.Errorf("%d refreshes, %d refusals and %d warnings", stats.Refreshes, stats.RefreshesRefused, warnings)
 			}
 		})
@@ -149,7 +151,7 @@ func TestHangingRefreshesLeaveSlotsToReaders(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		var source hangingSource
 		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), nearcache.Config[string]{
-			TTL: time.Minute, StaleWhileRevalidate: time.Hour, MaxConcurrentLoads: 8, Load: source.load,
+			TTL: time.Minute, DetachedRefresh: true, StaleWhileRevalidate: time.Hour, MaxConcurrentLoads: 8, Load: source.load,
 		})
 		keys := Numbered("", 20)
 		Check(t, cache.Warm(t.Context(), slices.Values(keys), nearcache.BulkOptions{}))

@@ -93,7 +93,7 @@ func TestFailSafeKeepsWhatAFullL1Holds(t *testing.T) {
 func TestRefreshInvalidatedKnowsThousandsOfHotItems(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		server, source, others := StartRedis(t), &batchSource{value: "v"}, Numbered("k", 1500)
-		cache := NewCache(t, Open(t, OptionsFor(server)), nearcache.Config[string]{LoadMany: source.load, RefreshInvalidated: 100})
+		cache := NewCache(t, Open(t, OptionsFor(server)), nearcache.Config[string]{LoadMany: source.load, DetachedRefresh: true, RefreshInvalidated: 100})
 		for range 150 { // nine in ten keys are sampled
 			getMany(t, cache, others)
 			time.Sleep(time.Millisecond)

@@ -21,7 +21,7 @@ func TestRefreshIsDiscardedOnlyAfterAnInvalidationOfItsKey(t *testing.T) {
 				client := Open(t, OptionsFor(server))
 				var loads atomic.Int64
 				cache := NewCache(t, client, nearcache.Config[string]{
-					Codec: nearcache.String(), TTL: 10 * time.Second, RefreshAhead: 0.5,
+					Codec: nearcache.String(), TTL: 10 * time.Second, DetachedRefresh: true, RefreshAhead: 0.5,
 					Load: func(ctx context.Context, _ string) (string, error) {
 						if loads.Add(1) == 2 {
 							return "v2", background.Pause(ctx, took)

@@ -89,7 +89,7 @@ func TestGetManyAsksNoTTLsThatNothingUses(t *testing.T) {
 func TestGetManyRefreshesWhileTrackingIsDown(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		keys := Numbered("k", 2)
-		_, cache := withoutTracking(t, keys, nearcache.Config[string]{StaleWhileRevalidate: time.Minute, Load: Always("new")})
+		_, cache := withoutTracking(t, keys, nearcache.Config[string]{DetachedRefresh: true, StaleWhileRevalidate: time.Minute, Load: Always("new")})
 		getAll(t, cache, keys)
 		time.Sleep(time.Second)
 		Want(t, cache, keys[0], "new", nearcache.NoStore)

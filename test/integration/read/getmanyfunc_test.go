@@ -205,6 +205,7 @@ func TestGetManyFuncLoadsOnlyItsOwnKeysBesideAnotherCall(t *testing.T) {
 // dueCache returns a cache in which the keys are due for a refresh. inL1 says whether L1 holds them too.
 func dueCache(t *testing.T, open openFuncCache, config nearcache.Config[string], keys []string, inL1 bool) funcCache {
 	config.TTL, config.StaleWhileRevalidate = 10*time.Second, time.Minute
+	config.DetachedRefresh = true
 	cache := open.onNewNode(t, StartMemory(t), config)
 	(&batchCall{keys: keys}).read(t.Context(), t, cache)
 	time.Sleep(time.Second)

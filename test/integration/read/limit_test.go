@@ -28,7 +28,7 @@ func startLimited(t *testing.T, limit int) *limited {
 	l := &limited{server: StartRedis(t)}
 	l.client = Open(t, OptionsFor(l.server))
 	l.Cache = NewCache(t, l.client, nearcache.Config[string]{
-		Codec: nearcache.String(), MaxConcurrentLoads: limit, RefreshAhead: 0.9,
+		Codec: nearcache.String(), MaxConcurrentLoads: limit, DetachedRefresh: true, RefreshAhead: 0.9,
 		Load: func(_ context.Context, key string) (string, error) {
 			l.mu.Lock()
 			defer l.mu.Unlock()

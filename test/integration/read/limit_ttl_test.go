@@ -103,7 +103,7 @@ func TestLimitTTLAppliesToL1Alone(t *testing.T) {
 func TestRefreshThatMayNotStoreDeletesTheOldValue(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		source := &limitingSource{limits: []time.Duration{10 * time.Second}}
-		config := nearcache.Config[string]{TTL: time.Hour, RefreshAhead: 0.5, Load: source.load}
+		config := nearcache.Config[string]{TTL: time.Hour, DetachedRefresh: true, RefreshAhead: 0.5, Load: source.load}
 		cache := NewCache(t, Open(t, OptionsFor(StartRedis(t))), config)
 		Want(t, cache, "k", "k")
 		source.limits = []time.Duration{0}

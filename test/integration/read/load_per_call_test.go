@@ -339,7 +339,7 @@ func TestRefreshInvalidatedOnlyReadsRedisWithLoadPerCall(t *testing.T) {
 func TestShadowComparesTheHitsThatBringALoader(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		ctx, client := t.Context(), Open(t, OptionsFor(StartMemory(t)))
-		cache := NewCache(t, client, nearcache.Config[string]{LoadPerCall: true, Shadow: nearcache.Shadow{SampleRate: 1}})
+		cache := NewCache(t, client, nearcache.Config[string]{LoadPerCall: true, DetachedRefresh: true, Shadow: nearcache.Shadow{SampleRate: 1}})
 		loadInto(t, cache, "k", Always("old"))
 		wantAfter := func(read string, want nearcache.ShadowStats) {
 			t.Helper()

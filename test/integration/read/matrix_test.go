@@ -51,15 +51,20 @@ func testOptions(t *testing.T, wanted func(set, all int) bool) {
 				return nearcache.EntryOptions{TTL: time.Hour, LocalTTL: time.Minute}
 			}
 		}},
-		{"refresh", func(c *nearcache.Config[string], _ *WriteThrough) { c.RefreshAhead = 0.99 }},
+		{"refresh", func(c *nearcache.Config[string], _ *WriteThrough) {
+			c.RefreshAhead = 0.99
+			c.DetachedRefresh = true
+		}},
 		{"revalidate", func(c *nearcache.Config[string], _ *WriteThrough) {
 			c.RefreshAhead, c.StaleWhileRevalidate = 0, time.Hour
+			c.DetachedRefresh = true
 		}},
 		{"failsafe", func(c *nearcache.Config[string], _ *WriteThrough) { c.FailSafe.MaxAge = time.Hour }},
 		{"clone", func(c *nearcache.Config[string], _ *WriteThrough) { c.Clone = strings.Clone }},
 		{"through", func(c *nearcache.Config[string], db *WriteThrough) { c.Store, c.Remove = db.Store, db.Remove }},
 		{"limit, reheat, shadow", func(c *nearcache.Config[string], _ *WriteThrough) {
 			c.MaxValueBytes, c.RefreshInvalidated, c.Shadow = 100, 100, nearcache.Shadow{SampleRate: 1}
+			c.DetachedRefresh = true
 		}},
 	}
 	server := redistest.Start(t, redistest.Config{})

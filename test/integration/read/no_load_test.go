@@ -126,7 +126,7 @@ func TestNoLoadStartsNoBackgroundLoad(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		source := NewSource(map[string]string{"k": "old"})
 		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), nearcache.Config[string]{
-			Load: source.Load, TTL: time.Second, StaleWhileRevalidate: time.Hour,
+			Load: source.Load, TTL: time.Second, DetachedRefresh: true, StaleWhileRevalidate: time.Hour,
 			Shadow: nearcache.Shadow{SampleRate: 1, MaxPerSecond: 1000},
 		})
 		Warm(t, cache, "k", "old")

@@ -122,7 +122,7 @@ func TestStuckLoader(t *testing.T) {
 func refreshesInBatches(t *testing.T, items int) {
 	var calls, loaded atomic.Int64
 	cache := NewCache(t, Open(t, OptionsFor(StartRedis(t))), nearcache.Config[string]{
-		Codec: nearcache.String(), TTL: 20 * time.Second, RefreshAhead: 0.5,
+		Codec: nearcache.String(), TTL: 20 * time.Second, DetachedRefresh: true, RefreshAhead: 0.5,
 		LoadMany: func(_ context.Context, keys []string) (map[string]string, error) {
 			calls.Add(1)
 			loaded.Add(int64(len(keys)))

@@ -17,7 +17,7 @@ func due(t *testing.T, server Redis, load func(context.Context, string) (string,
 	t.Helper()
 	client := Open(t, OptionsFor(server))
 	return client, NewCache(t, client, nearcache.Config[string]{
-		Codec: nearcache.String(), TTL: time.Hour, RefreshAhead: 0.9, LoadTimeout: Patience, NegativeTTL: time.Minute, Load: load,
+		Codec: nearcache.String(), TTL: time.Hour, DetachedRefresh: true, RefreshAhead: 0.9, LoadTimeout: Patience, NegativeTTL: time.Minute, Load: load,
 	})
 }
 
@@ -173,7 +173,7 @@ func TestStaleWhileRevalidate(t *testing.T) {
 		client := Open(t, OptionsFor(server))
 		source, loading := NewSource(map[string]string{"a": "1"}), NewCheckpoint(t)
 		cache := NewCache(t, client, nearcache.Config[string]{
-			Name: "test", Prefix: Prefix, Codec: nearcache.String(), TTL: time.Millisecond, LocalTTL: time.Hour, StaleWhileRevalidate: time.Hour, LoadTimeout: Patience,
+			Name: "test", Prefix: Prefix, Codec: nearcache.String(), TTL: time.Millisecond, LocalTTL: time.Hour, DetachedRefresh: true, StaleWhileRevalidate: time.Hour, LoadTimeout: Patience,
 			Load: func(ctx context.Context, key string) (string, error) {
 				value, err := source.Load(ctx, key)
 				loading.Pass()
@@ -218,7 +218,7 @@ func TestStaleWhileRevalidateStoresWhatItLoaded(t *testing.T) {
 		client := Open(t, OptionsFor(server))
 		source := NewSource(map[string]string{"a": "1"})
 		cache := NewCache(t, client, nearcache.Config[string]{
-			Name: "test", Prefix: Prefix, Codec: nearcache.String(), TTL: time.Millisecond, StaleWhileRevalidate: time.Hour, Load: source.Load,
+			Name: "test", Prefix: Prefix, Codec: nearcache.String(), TTL: time.Millisecond, DetachedRefresh: true, StaleWhileRevalidate: time.Hour, Load: source.Load,
 		})
 		Want(t, cache, "a", "1")
 		source.Set("a", "2")
@@ -235,7 +235,7 @@ func TestRefreshAheadAgainAndAgain(t *testing.T) {
 		server := StartRedis(t)
 		client := Open(t, OptionsFor(server))
 		cache := NewCache(t, client, nearcache.Config[string]{
-			Codec: nearcache.String(), TTL: 3 * time.Second, RefreshAhead: 0.95, // due after 150 ms
+			Codec: nearcache.String(), TTL: 3 * time.Second, DetachedRefresh: true, RefreshAhead: 0.95, // due after 150 ms
 			Load: func(context.Context, string) (string, error) { return "v", nil },
 		})
 		Eventually(t, "four refreshes of one key", func() bool {
@@ -284,6 +284,7 @@ func TestRefreshAheadFollowsTheTTLOfTheItem(t *testing.T) {
 			RunVirtual(t, name+" on "+where, func(t *testing.T) {
 				server, source, config := StartRedis(t), NewSource(map[string]string{"k": "new"}), test.config
 				config.Codec, config.RefreshAhead = nearcache.String(), 0.25 // and no Load: the reads bring the loader
+				config.DetachedRefresh = true
 				cache := NewCache(t, Open(t, OptionsFor(server)), config)
 				Check(t, cache.Set(t.Context(), "k", "old", test.write...))
 				if where == "another node" {
@@ -349,7 +350,7 @@ func TestRefreshWithADoubtfulLease(t *testing.T) {
 		options := OptionsFor(proxy)
 		options.RemoteTimeout = 300 * time.Millisecond
 		cache := NewCache(t, Open(t, options), nearcache.Config[string]{
-			Codec: nearcache.String(), TTL: time.Hour, RefreshAhead: 0.5,
+			Codec: nearcache.String(), TTL: time.Hour, DetachedRefresh: true, RefreshAhead: 0.5,
 			Load: func(context.Context, string) (string, error) {
 				loading.Pass()
 				return "new", nil

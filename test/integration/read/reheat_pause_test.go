@@ -60,6 +60,7 @@ func (f *reloadFleet) start(t *testing.T, nodes int) {
 	}
 	f.writer = open()
 	f.config.RefreshInvalidated = 1000
+	f.config.DetachedRefresh = true
 	for range nodes {
 		f.nodes = append(f.nodes, open())
 	}

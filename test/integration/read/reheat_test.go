@@ -15,7 +15,7 @@ func TestRefreshInvalidated(t *testing.T) {
 		server := StartRedis(t)
 		client := Open(t, OptionsFor(server))
 		source := NewSource(map[string]string{"hot": "1", "cold": "1"})
-		cache := NewCache(t, client, nearcache.Config[string]{Name: "test", Prefix: Prefix, Codec: nearcache.String(), Load: source.Load, RefreshInvalidated: 100})
+		cache := NewCache(t, client, nearcache.Config[string]{Name: "test", Prefix: Prefix, Codec: nearcache.String(), Load: source.Load, DetachedRefresh: true, RefreshInvalidated: 100})
 		Warm(t, cache, "hot", "1")
 		server.Do(t, "SET", Prefix+"cold", "1")
 		Want(t, cache, "cold", "1")
@@ -37,7 +37,7 @@ func TestRefreshInvalidatedSkipsItemsOfAnInvalidatedTag(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		const ttl = 2 * time.Second
 		var source Versions
-		cache := NewTagged(t, Open(t, OptionsFor(StartRedis(t))), nearcache.Config[string]{Codec: nearcache.String(), Load: source.Load, TTL: ttl, RefreshInvalidated: 100})
+		cache := NewTagged(t, Open(t, OptionsFor(StartRedis(t))), nearcache.Config[string]{Codec: nearcache.String(), Load: source.Load, TTL: ttl, DetachedRefresh: true, RefreshInvalidated: 100})
 		for range 2000 {
 			WantTagged(t, cache, "7/hot", "0 7/hot")
 			time.Sleep(time.Microsecond)
@@ -59,7 +59,7 @@ func TestRefreshInvalidatedWhenThePushOvertakesTheReply(t *testing.T) {
 		proxy := StartProxy(t, server)
 		loading := NewCheckpoint(t)
 		cache := NewCache(t, Open(t, OptionsFor(proxy)), nearcache.Config[string]{
-			Codec: nearcache.String(), RefreshInvalidated: 100,
+			Codec: nearcache.String(), DetachedRefresh: true, RefreshInvalidated: 100,
 			Load: func(context.Context, string) (string, error) {
 				loading.Pass()
 				return "v", nil

@@ -43,7 +43,7 @@ func TestTheMemoryOfAKeyMayBeReusedAfterTheCall(t *testing.T) {
 		}
 	})
 	RunVirtual(t, "a refresh that has begun", func(t *testing.T) {
-		cache := NewCache(t, Open(t, OptionsFor(StartRedis(t))), nearcache.Config[string]{Load: slowly, TTL: time.Minute, RefreshAhead: 0.5})
+		cache := NewCache(t, Open(t, OptionsFor(StartRedis(t))), nearcache.Config[string]{Load: slowly, TTL: time.Minute, DetachedRefresh: true, RefreshAhead: 0.5})
 		Warm(t, cache, a, "item "+a)
 		time.Sleep(40 * time.Second)
 		borrowing(func(key string) {
@@ -57,7 +57,7 @@ func TestTheMemoryOfAKeyMayBeReusedAfterTheCall(t *testing.T) {
 		options := OptionsFor(StartRedis(t))
 		options.Verify = nearcache.Verify{SampleRate: 1}
 		client := Open(t, options)
-		cache := NewCache(t, client, nearcache.Config[string]{Load: slowly, TTL: time.Minute, RefreshAhead: 0.5, Shadow: nearcache.Shadow{SampleRate: 1}})
+		cache := NewCache(t, client, nearcache.Config[string]{Load: slowly, TTL: time.Minute, DetachedRefresh: true, RefreshAhead: 0.5, Shadow: nearcache.Shadow{SampleRate: 1}})
 		Warm(t, cache, a, "item "+a)
 		time.Sleep(40 * time.Second)
 		before, events := StatsOf(client), cache.Events(t.Context(), 1)

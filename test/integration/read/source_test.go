@@ -208,7 +208,7 @@ func TestFailedReadsHaveNoSource(t *testing.T) {
 func TestSourceWhileRevalidatingIsL1(t *testing.T) {
 	onItemReaders(t, func(t *testing.T, open itemOpener) {
 		config := nearcache.Config[string]{
-			Load: slowQuery, TTL: 5 * time.Second, LocalTTL: time.Minute, StaleWhileRevalidate: time.Minute,
+			Load: slowQuery, TTL: 5 * time.Second, LocalTTL: time.Minute, DetachedRefresh: true, StaleWhileRevalidate: time.Minute,
 		}
 		read := open(t, Open(t, OptionsFor(StartMemory(t))), config)
 		read.want(t, "k", nearcache.FromOwnLoad)
@@ -223,7 +223,7 @@ func TestSourceWhileRevalidatingIsL1(t *testing.T) {
 func TestShadowLoadIsNoOwnLoad(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		client := Open(t, OptionsFor(StartMemory(t)))
-		config := nearcache.Config[string]{Load: slowQuery, Shadow: nearcache.Shadow{SampleRate: 1}}
+		config := nearcache.Config[string]{Load: slowQuery, DetachedRefresh: true, Shadow: nearcache.Shadow{SampleRate: 1}}
 		read := itemReader(NewCache(t, client, config).GetItem)
 		read.want(t, "k", nearcache.FromOwnLoad)
 		read.want(t, "k", nearcache.FromRedis)

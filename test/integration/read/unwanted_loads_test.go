@@ -107,8 +107,8 @@ func TestLoadWhoseReadersHaveAllLeftGivesUpItsSlot(t *testing.T) {
 func TestCloseDropsLoadsThatNobodyWaitsFor(t *testing.T) {
 	for name, config := range map[string]nearcache.Config[string]{
 		"answered by fail-safe":  {TTL: time.Minute, FailSafe: nearcache.FailSafe{MaxAge: time.Hour, SoftTimeout: 10 * time.Millisecond}},
-		"refreshes":              {TTL: 2 * time.Minute, RefreshAhead: 0.9},
-		"refreshes with a limit": {TTL: 2 * time.Minute, RefreshAhead: 0.9, MaxConcurrentLoads: 4},
+		"refreshes":              {TTL: 2 * time.Minute, DetachedRefresh: true, RefreshAhead: 0.9},
+		"refreshes with a limit": {TTL: 2 * time.Minute, DetachedRefresh: true, RefreshAhead: 0.9, MaxConcurrentLoads: 4},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			var source slowSource

@@ -217,7 +217,7 @@ func TestConnectingMisbehaves(t *testing.T) {
 func survives(t *testing.T, options nearcache.Options, install func(*nearcache.Options, *nearcache.Config[string], *trap), misbehave func() error) {
 	sprung := &trap{how: misbehave}
 	config := nearcache.Config[string]{
-		Name: "test", Prefix: Prefix, Codec: nearcache.String(), TTL: time.Minute, RefreshAhead: 0.999, RefreshInvalidated: 1000, LoadTimeout: time.Second,
+		Name: "test", Prefix: Prefix, Codec: nearcache.String(), TTL: time.Minute, DetachedRefresh: true, RefreshAhead: 0.999, RefreshInvalidated: 1000, LoadTimeout: time.Second,
 		Load:   func(context.Context, string) (string, error) { return "v", nil },
 		Shadow: nearcache.Shadow{SampleRate: 1, MaxPerSecond: 1000},
 	}

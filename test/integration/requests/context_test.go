@@ -3,8 +3,6 @@ package requests_test
 import (
 	"context"
 	"errors"
-	"log/slog"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -67,7 +65,8 @@ func TestAbandonedLoadStillFillsTheCache(t *testing.T) {
 
 func TestRefreshKeepsTenantsApart(t *testing.T) {
 	onFrameworks(t, func(t *testing.T, f framework, server *Memory, db *database) {
-		config := nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5, LoadMany: db.loadMany, CacheInTransaction: true}
+		config := nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5, LoadMany: db.loadMany}
+		config.RequestScoped, config.CacheInTransaction = true, true
 		first, second := newNode(t, server, config), newNode(t, server, config)
 		keys := []string{"a1", "b1", "a2", "b2"}
 		for _, key := range keys {
@@ -93,50 +92,6 @@ func TestRefreshKeepsTenantsApart(t *testing.T) {
 		}
 		for _, key := range keys {
 			f.want(t, first, key, key[:1]+version)
-		}
-	})
-}
-
-func TestRefreshBatchesFollowWhatTheLoaderReads(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		db := new(database)
-		cache := newNode(t, StartMemory(t), nearcache.Config[string]{TTL: time.Minute, RefreshAhead: 0.5, LoadMany: db.loadMany})
-		type requestID struct{}
-		f := framework(func(_ *testing.T, tenant string) (context.Context, func()) {
-			ctx := context.WithValue(asTenant(tenant), loggerKey{}, slog.New(slog.DiscardHandler))
-			return context.WithValue(ctx, requestID{}, new(int)), func() {}
-		})
-		readAll := func(version string) {
-			for _, key := range slices.Concat(Numbered("a", 5), Numbered("b", 5)) {
-				f.want(t, cache, key, key[:1]+version)
-			}
-		}
-		readAll("0")
-		readAll("0")
-		time.Sleep(40 * time.Second)
-		db.queries.Store(0)
-		db.version.Add(1)
-		readAll("0")
-		time.Sleep(time.Second)
-		readAll("1")
-		if n := db.queries.Load(); n != 2 {
-			t.Errorf("the refresh of two tenants took %d queries", n)
-		}
-	})
-}
-
-func TestShadowSeesOnlyItsRequest(t *testing.T) {
-	onFrameworks(t, func(t *testing.T, f framework, server *Memory, db *database) {
-		client := Open(t, OptionsFor(server))
-		cache := NewCache(t, client, nearcache.Config[string]{
-			Load: db.load, Shadow: nearcache.Shadow{SampleRate: 1}, CacheInTransaction: true,
-		})
-		for range 4 {
-			f.want(t, cache, "a", "a0")
-			time.Sleep(time.Second)
-		}
-		if n := StatsOf(client).Shadow; n.Different > 0 || n.Same+n.Skipped == 0 {
-			t.Errorf("%+v", n)
 		}
 	})
 }

@@ -48,29 +48,28 @@ func TestReadFromRedisStartsTheRefreshThatIsDue(t *testing.T) {
 		t.Run(fmt.Sprint("RequestScoped ", scoped), func(t *testing.T) {
 			onEveryRead(t, func(t *testing.T, open func(*Memory, nearcache.Config[string]) getter) {
 				var loads atomic.Int64
-				server, config, c := StartMemory(t), backgroundLoads["StaleWhileRevalidate"], containers["map"]
-				config.RequestScoped = scoped
-				config.Load = func(ctx context.Context, _ string) (string, error) {
+				server, config := StartMemory(t), backgroundLoads["StaleWhileRevalidate"]
+				config.RequestScoped, config.DetachedRefresh = scoped, !scoped
+				config.Load = func(context.Context, string) (string, error) {
 					time.Sleep(queryTime)
-					loads.Add(1)
-					return c.get(ctx), nil
+					return fmt.Sprint("row ", loads.Add(1)), nil
 				}
 				// read uses a new node, so that Redis answers.
-				read := func(tenant, want string, waits bool) {
+				read := func(want string, waits bool) {
 					t.Helper()
 					cache := open(server, config)
 					began := time.Now()
-					got, err := cache.Get(c.put(tenant), "k")
+					got, err := cache.Get(t.Context(), "k")
 					if took := time.Since(began); got != want || err != nil || waits != (took >= queryTime) {
 						t.Errorf("got %q, %v after %v; want %q", got, err, took, want)
 					}
 					time.Sleep(time.Second)
 				}
-				read("old", "old", true)
-				read("early", "old", false)
+				read("row 1", true)
+				read("row 1", false)
 				time.Sleep(40 * time.Second)
-				read("new", "old", scoped)
-				read("late", "new", false)
+				read("row 1", scoped)
+				read("row 2", false)
 				if loads.Load() != 2 {
 					t.Errorf("%d loads", loads.Load())
 				}
@@ -83,7 +82,8 @@ func TestReadFromRedisStartsItsRefreshWhileL1IsOff(t *testing.T) {
 	onEveryRead(t, func(t *testing.T, open func(*Memory, nearcache.Config[string]) getter) {
 		db, f := new(database), frameworks["immutable"]
 		server, config := StartMemory(t), backgroundLoads["StaleWhileRevalidate"]
-		config.Load = db.load
+		config.DetachedRefresh = true
+		config.Load = func(_ context.Context, key string) (string, error) { return db.load(asTenant("a"), key) }
 		cache := open(server, config)
 		f.want(t, cache, "a", "a0")
 		server.Refuse(memory.Links)

@@ -42,6 +42,7 @@ var features = map[string]feature{
 	"RequestScoped": {change: func(_ *nearcache.Options, c *config) { c.RequestScoped = true }},
 	"Tagged, StaleWhileRevalidate, no NegativeTTL": {tagged: true, change: func(_ *nearcache.Options, c *config) {
 		c.StaleWhileRevalidate, c.NegativeTTL = time.Minute, 0
+		c.DetachedRefresh = true
 	}},
 }
 
@@ -230,6 +231,7 @@ func TestRefreshAndFailSafe(t *testing.T) {
 	compare(t, *smallSize, func(r *run) {
 		c := openTyped(r, feature{change: func(_ *nearcache.Options, c *config) {
 			c.TTL, c.RefreshAhead, c.FailSafe.MaxAge = 10*time.Second, 0.5, time.Hour
+			c.DetachedRefresh = true
 		}})
 		r.step("GetMany", c.get(r.keys), r.loaded(len(r.keys)))
 		time.Sleep(6 * time.Second)
@@ -245,7 +247,10 @@ func TestRefreshAndFailSafe(t *testing.T) {
 // Sixteen reads make about a fifth of the items hot. The size is fixed, because RefreshInvalidated is limited to 10,000 a second.
 func TestRefreshInvalidatedAndShadow(t *testing.T) {
 	compare(t, defaultSize, func(r *run) {
-		c := openTyped(r, feature{change: func(_ *nearcache.Options, c *config) { c.RefreshInvalidated, c.Shadow.SampleRate = 10_000, 0.01 }})
+		c := openTyped(r, feature{change: func(_ *nearcache.Options, c *config) {
+			c.RefreshInvalidated, c.Shadow.SampleRate = 10_000, 0.01
+			c.DetachedRefresh = true
+		}})
 		r.put(c.present)
 		r.step("GetMany", c.get(c.present))
 		r.step("GetMany of hits", func() (err error) {

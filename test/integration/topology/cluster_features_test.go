@@ -170,7 +170,7 @@ func TestClusterFeatures(t *testing.T) {
 		load := func(_ context.Context, key string) (string, error) {
 			return fmt.Sprintf("%d %s", version.Load(), key), nil
 		}
-		mine, theirs := pair(t, nearcache.Config[string]{Load: load, TTL: time.Hour, RefreshAhead: 0.9999}) // due after 360 ms
+		mine, theirs := pair(t, nearcache.Config[string]{Load: load, TTL: time.Hour, DetachedRefresh: true, RefreshAhead: 0.9999}) // due after 360 ms
 		items, err := mine.GetMany(Bounded(t), keys)
 		Check(t, err)
 		same(t, "loaded", items, of("1 "))

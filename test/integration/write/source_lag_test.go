@@ -63,8 +63,8 @@ func TestSourceLagCoversWrites(t *testing.T) {
 func TestSourceLagCoversRefreshes(t *testing.T) {
 	const lag = 2 * time.Second
 	for name, config := range map[string]nearcache.Config[string]{
-		"StaleWhileRevalidate": {TTL: lag / 2, StaleWhileRevalidate: time.Hour},
-		"RefreshAhead":         {TTL: time.Minute, RefreshAhead: 0.99},
+		"StaleWhileRevalidate": {TTL: lag / 2, DetachedRefresh: true, StaleWhileRevalidate: time.Hour},
+		"RefreshAhead":         {TTL: time.Minute, DetachedRefresh: true, RefreshAhead: 0.99},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			server, replica := StartRedis(t), NewSource(map[string]string{"k": "old"})

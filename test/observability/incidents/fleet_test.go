@@ -127,7 +127,7 @@ func (f *fleet) openNode(ctx context.Context, name string, of incident) (*node, 
 		return nil, err
 	}
 	if n.items, err = nearcache.New(n.client, nearcache.Config[string]{
-		Name: "items", Prefix: prefix + "item:", Load: f.database.load, TTL: ttl, Jitter: 0.5, Shadow: of.shadow,
+		Name: "items", Prefix: prefix + "item:", Load: f.database.load, TTL: ttl, Jitter: 0.5, DetachedRefresh: true, Shadow: of.shadow,
 		FailSafe: of.failSafe,
 	}); err != nil {
 		return nil, errors.Join(err, n.client.Close(ctx))

@@ -146,7 +146,7 @@ func TestOutageOfRedisAndTheDatabase(t *testing.T) {
 			var database source[User]
 			users := must(nearcache.New(nearcachetest.NewRedis(t).NewClient(t, options), nearcache.Config[User]{
 				Name: "users", Prefix: "user:", Load: database.load,
-				TTL: ttl, StaleWhileRevalidate: time.Hour, FailSafe: failSafe,
+				TTL: ttl, DetachedRefresh: true, StaleWhileRevalidate: time.Hour, FailSafe: failSafe,
 			}))
 			for must(users.GetItem(ctx, "42")).Source != nearcache.FromL1 {
 				time.Sleep(time.Millisecond)
@@ -175,7 +175,7 @@ func TestTaggedListSurvivesAnOutageOfTheDatabase(t *testing.T) {
 		connect(t, nearcachetest.NewRedis(t))
 		var database source[string]
 		config := nearcache.Config[string]{
-			Name: "pages", Prefix: "page:", Load: database.load, TTL: time.Minute, StaleWhileRevalidate: time.Hour,
+			Name: "pages", Prefix: "page:", Load: database.load, TTL: time.Minute, DetachedRefresh: true, StaleWhileRevalidate: time.Hour,
 		}
 		pages := must(nearcache.NewTagged(client, config, func(string) []string { return []string{"customer:7"} }))
 		database.set("orders", nil)

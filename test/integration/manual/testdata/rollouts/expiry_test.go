@@ -29,6 +29,7 @@ func (e *expiring) release(ttl, window time.Duration) release {
 		client := Open(e.t, OptionsFor(e.redis))
 		config := e.rows.config()
 		config.TTL, config.StaleWhileRevalidate = ttl, window
+		config.DetachedRefresh = true
 		cache := NewCache(e.t, client, config)
 		return node{
 			read:  func() { e.rows.read(cache) },
