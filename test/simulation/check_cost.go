@@ -155,7 +155,8 @@ func checkPriority(h *history, c *call) string {
 	if h.config.MaxConcurrentLoads == 0 || h.config.FailSafe.MaxAge > 0 || h.config.Shadow.SampleRate > 0 || h.nested || h.recursive || c.keys > 0 {
 		return ""
 	}
-	for _, refresh := range h.refreshesOf(c) {
+	detached := lists.Filter(h.loads, func(l *load) bool { return l.caller == nil && l.node == c.node && c.began.before(l.began) })
+	for _, refresh := range append(h.refreshesOf(c), detached...) {
 		for _, l := range h.loads {
 			if l.node == refresh.node && l.cache == refresh.cache && refresh.ended.before(l.began) && h.queued(l, refresh.began.at-h.margin()) {
 				return fmt.Sprintf("its refresh began at %v, while %v waited for a slot", refresh.began.at, l.caller)
@@ -215,13 +216,13 @@ func (h *history) alone(c *call) bool {
 		!slices.ContainsFunc(h.loads, func(l *load) bool { return l.caller != c && l.overlaps(from, c.began.at) })
 }
 
-// refreshesOf returns the background loads that a call has started: those of items for which it returned the value of an earlier load.
+// refreshesOf returns the refreshes that a call is known to have started: those of items for which it returned the value of an earlier load.
 func (h *history) refreshesOf(c *call) []*load {
 	var refreshes []*load
 	for _, r := range c.reads {
 		served := h.loadOf(r)
 		for _, l := range h.items[r.item].loads {
-			if served != nil && l.caller == c && served.ended.before(l.began) && !slices.Contains(refreshes, l) {
+			if served != nil && (l.caller == c || l.owner == c) && served.ended.before(l.began) && !slices.Contains(refreshes, l) {
 				refreshes = append(refreshes, l)
 			}
 		}
