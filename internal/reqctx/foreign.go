@@ -40,9 +40,8 @@ func (l *Load) Foreign(err error) Foreign {
 	if !cancelled && !expired || l.outlasted.Load() {
 		return notForeign
 	}
-	request, hasStarter := l.origin.(*Request)
 	switch {
-	case hasStarter && request.endedWith(err):
+	case l.origin.endedWith(err):
 		return ofStarter
 	case cancelled, !l.deadline.IsZero(): // a timeout may be another caller's too, if loads inherit deadlines
 		return ofUnknown

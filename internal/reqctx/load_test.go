@@ -2,6 +2,7 @@ package reqctx
 
 import (
 	"context"
+	"log/slog"
 	"testing"
 	"time"
 )
@@ -23,11 +24,11 @@ func TestScopedLoadStartsOnlyBeforeItsDeadline(t *testing.T) {
 	}
 }
 
-func TestRequestsOfOneShapeShareTheirFormWithoutValues(t *testing.T) {
+func TestRequestsOfOneShapeShareAStandIn(t *testing.T) {
 	type key string
 	var keys Keys
 	bare := func(k key, v any) *Request {
-		return keys.Borrow(context.WithValue(context.Background(), k, v)).WithoutValues()
+		return keys.Borrow(context.WithValue(context.Background(), k, v)).StandIn()
 	}
 	first := bare("tenant", "acme")
 	if got := first.peek(key("tenant")); got.data != nil || got.kind != plain {
@@ -38,5 +39,28 @@ func TestRequestsOfOneShapeShareTheirFormWithoutValues(t *testing.T) {
 	}
 	if bare("tenant", nil) == first || bare("user", "ada") == first {
 		t.Error("a request has the kinds of another shape")
+	}
+}
+
+func TestMergedStandInWithholdsWhatAnyReaderHas(t *testing.T) {
+	type key string
+	type opaque struct{ context.Context }
+	var keys Keys
+	standIn := func(ctx context.Context, k key, v any) *Request {
+		return keys.Borrow(context.WithValue(ctx, k, v)).StandIn()
+	}
+	none := context.Background()
+	listed := Merge([]*Request{standIn(none, "a", slog.Default()), standIn(none, "a", "acme"), standIn(none, "b", slog.Default())})
+	partial := Merge([]*Request{standIn(none, "a", "acme"), standIn(opaque{none}, "b", nil)})
+	for name, test := range map[string]struct{ got, want value }{
+		"a logger and a tenant": {listed.peek(key("a")), value{kind: plain, state: withheld}},
+		"a logger":              {listed.peek(key("b")), value{kind: logger, state: withheld}},
+		"no reader has it":      {listed.peek(key("c")), value{}},
+		"one reader has it":     {partial.peek(key("a")), value{kind: plain, state: withheld}},
+		"one reader may":        {partial.peek(key("c")), value{state: lost}},
+	} {
+		if test.got != test.want {
+			t.Errorf("%s: %+v, want %+v", name, test.got, test.want)
+		}
 	}
 }

@@ -23,7 +23,7 @@ func (p *Pipeline) FromRedis(ctx context.Context, key string) (erased.Value, l2.
 
 // FromSource calls the loader and returns its result. It stores nothing.
 func (p *Pipeline) FromSource(
-	ctx context.Context, origin reqctx.Origin, key string, own OwnLoader,
+	ctx context.Context, origin *reqctx.Request, key string, own OwnLoader,
 ) (erased.Value, error) {
 	pl := p.newPlan(&noStoreStrategy)
 	pl.asksRedis, pl.priority, pl.origin = false, loadcall.Background, origin

@@ -15,7 +15,7 @@ import (
 
 // Extend is Refresh for the cache of tag generations (the version of each tag), which has no loader. It restarts the
 // TTLs that are about to end. For a key that it has not extended, it normally returns a pause of an hour.
-func (p *Pipeline) Extend(ctx context.Context, _ reqctx.Origin, keys []string, _ OwnLoader) (pauses []time.Duration) {
+func (p *Pipeline) Extend(ctx context.Context, _ *reqctx.Request, keys []string, _ OwnLoader) (pauses []time.Duration) {
 	if p.Lifetime.Err() != nil {
 		return make([]time.Duration, len(keys))
 	}

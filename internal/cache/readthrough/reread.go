@@ -22,7 +22,7 @@ const (
 // Reread reads items into L1 in the background. It returns the keys that have ended with nothing to store, unless the
 // cache takes no leases.
 func (p *Pipeline) Reread(
-	ctx context.Context, keys []string, origin reqctx.Origin, mode RereadMode,
+	ctx context.Context, keys []string, origin *reqctx.Request, mode RereadMode,
 ) (unstorable map[string]bool) {
 	q := p.Query(ctx, Options{Flags: Optional})
 	pl := p.planRead(ctx, q, OwnLoader{}, len(keys), len(keys) > 1)
