@@ -6,8 +6,8 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readview"
+	"github.com/go-nearcache/nearcache/internal/ctxvalue"
 	"github.com/go-nearcache/nearcache/internal/erased"
-	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -52,7 +52,7 @@ func typesOf[K comparable, V any](compute func(context.Context, K) (V, error)) t
 	t := types{
 		key: reflect.TypeFor[K](), value: reflect.TypeFor[V](),
 		ownKey: func(key any) (any, string, error) {
-			own := reqctx.Clone(key.(K))
+			own := ctxvalue.Clone(key.(K))
 			text, err := keycodec.Format(own)
 			return own, text, err
 		},

@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"testing"
 	"time"
+
+	"github.com/go-nearcache/nearcache/internal/ctxvalue"
 )
 
 func TestScopedLoadStartsOnlyBeforeItsDeadline(t *testing.T) {
@@ -31,7 +33,7 @@ func TestRequestsOfOneShapeShareAStandIn(t *testing.T) {
 		return keys.Borrow(context.WithValue(context.Background(), k, v)).StandIn()
 	}
 	first := bare("tenant", "acme")
-	if got := first.peek(key("tenant")); got.data != nil || got.kind != plain {
+	if got := first.peek(key("tenant")); got.Data != nil || got.Kind != ctxvalue.Plain {
 		t.Errorf("the request keeps %+v", got)
 	}
 	if bare("tenant", "globex") != first {
@@ -52,12 +54,12 @@ func TestMergedStandInWithholdsWhatAnyReaderHas(t *testing.T) {
 	none := context.Background()
 	listed := Merge([]*Request{standIn(none, "a", slog.Default()), standIn(none, "a", "acme"), standIn(none, "b", slog.Default())})
 	partial := Merge([]*Request{standIn(none, "a", "acme"), standIn(opaque{none}, "b", nil)})
-	for name, test := range map[string]struct{ got, want value }{
-		"a logger and a tenant": {listed.peek(key("a")), value{kind: plain, state: withheld}},
-		"a logger":              {listed.peek(key("b")), value{kind: logger, state: withheld}},
-		"no reader has it":      {listed.peek(key("c")), value{}},
-		"one reader has it":     {partial.peek(key("a")), value{kind: plain, state: withheld}},
-		"one reader may":        {partial.peek(key("c")), value{state: lost}},
+	for name, test := range map[string]struct{ got, want ctxvalue.Value }{
+		"a logger and a tenant": {listed.peek(key("a")), ctxvalue.Value{Kind: ctxvalue.Plain, State: ctxvalue.Withheld}},
+		"a logger":              {listed.peek(key("b")), ctxvalue.Value{Kind: ctxvalue.Logger, State: ctxvalue.Withheld}},
+		"no reader has it":      {listed.peek(key("c")), ctxvalue.Value{}},
+		"one reader has it":     {partial.peek(key("a")), ctxvalue.Value{Kind: ctxvalue.Plain, State: ctxvalue.Withheld}},
+		"one reader may":        {partial.peek(key("c")), ctxvalue.Value{State: ctxvalue.Lost}},
 	} {
 		if test.got != test.want {
 			t.Errorf("%s: %+v, want %+v", name, test.got, test.want)

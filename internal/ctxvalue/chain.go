@@ -1,17 +1,16 @@
-package reqctx
+package ctxvalue
 
 import (
 	"context"
 	"reflect"
-	"time"
 )
 
-// walk visits the values of a context, from ctx towards its root, while the layers are of known standard types. It
+// Walk visits the values of a context, from ctx towards its root, while the layers are of known standard types. It
 // returns the first unknown layer, or nil if there is none.
 //
-// No public API lists a context's keys, so walk reads two private fields. It checks their types first. A layer that
+// No public API lists a context's keys, so Walk reads two private fields. It checks their types first. A layer that
 // fails the check counts as another library's, which is safe.
-func walk(ctx context.Context, visit func(key, data any)) (rest context.Context) {
+func Walk(ctx context.Context, visit func(key, data any)) (rest context.Context) {
 	for ctx != context.Background() && ctx != context.TODO() {
 		layer := reflect.ValueOf(ctx)
 		hasValue := false
@@ -32,7 +31,7 @@ func walk(ctx context.Context, visit func(key, data any)) (rest context.Context)
 		}
 		if hasValue {
 			key, ok := privateField[any](layer.Elem(), 1)
-			if !ok || !isComparable(key) {
+			if !ok || !IsComparable(key) {
 				return ctx
 			}
 			visit(key, ctx.Value(key))
@@ -52,10 +51,3 @@ func privateField[T any](v reflect.Value, index int) (field T, ok bool) {
 	}
 	return *(*T)(v.Addr().UnsafePointer()), true
 }
-
-// endless has the Deadline, Done and Err methods of a context that never ends.
-type endless struct{}
-
-func (endless) Deadline() (time.Time, bool) { return time.Time{}, false }
-func (endless) Done() <-chan struct{}       { return nil }
-func (endless) Err() error                  { return nil }

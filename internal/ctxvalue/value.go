@@ -1,4 +1,4 @@
-package reqctx
+package ctxvalue
 
 import (
 	"context"
@@ -8,42 +8,44 @@ import (
 	"go.opentelemetry.io/otel/baggage"
 )
 
-// A value is what a lookup finds under a context key.
-type value struct {
-	data  any // nil unless the state is present
-	kind  kind
-	state state
+// A Value is what a lookup finds under a context key.
+type Value struct {
+	Data  any // nil unless the state is present
+	Kind  Kind
+	State State
 }
 
-// A state says whether a lookup gets the value that the request has had.
-type state uint8
+// A State says whether a lookup gets the value that the request has had.
+type State uint8
 
+// The states.
 const (
-	present  state = iota // the data is that value, which may be nil
-	lost                  // the request has ended without leaving a copy, so its kind is unknown too
-	withheld              // the request has had a logger or a plain value, but this load gets no request's values
+	Present  State = iota // the data is that value, which may be nil
+	Lost                  // the request has ended without leaving a copy, so its kind is unknown too
+	Withheld              // the request has had a logger or a plain value, but this load gets no request's values
 )
 
-// isMissing reports whether a loader gets nil in place of a value that a reader may have had.
-func (v value) isMissing() bool { return v.state != present }
+// IsMissing reports whether a loader gets nil in place of a value that a reader may have had.
+func (v Value) IsMissing() bool { return v.State != Present }
 
-// withhold returns what a load without a request's values finds in place of v.
-func (v value) withhold() value {
-	if v.kind == incidental {
-		return value{state: v.state}
+// Withhold returns what a load without a request's values finds in place of v.
+func (v Value) Withhold() Value {
+	if v.Kind == Incidental {
+		return Value{State: v.State}
 	}
-	return value{kind: min(v.kind, plain), state: withheld}
+	return Value{Kind: min(v.Kind, Plain), State: Withheld}
 }
 
-// graver returns the one of two values without data whose lookup matters more.
-func graver(a, b value) value {
-	if a.state < b.state || a.state == b.state && a.kind < b.kind {
+// Graver returns the one of two values without data whose lookup matters more.
+func Graver(a, b Value) Value {
+	if a.State < b.State || a.State == b.State && a.Kind < b.Kind {
 		return b
 	}
 	return a
 }
 
-func isComparable(data any) bool {
+// IsComparable reports whether data is not nil, and == would not panic on it.
+func IsComparable(data any) bool {
 	t := reflect.TypeOf(data)
 	if t == nil || !t.Comparable() {
 		return false
@@ -52,29 +54,29 @@ func isComparable(data any) bool {
 	return !mayHoldInterfaces || reflect.ValueOf(data).Comparable() // Value.Comparable allocates, so it comes last
 }
 
-// An entry is a copy of a context value.
-type entry struct {
-	key   any
-	value value
-	text  string // a clone of the string in value; get swaps it in at the first use
+// An Entry is a copy of a context value.
+type Entry struct {
+	Key   any
+	Value Value
+	text  string // a clone of the string in value; Get swaps it in at the first use
 }
 
-// copyAll copies the values of standard contexts, and returns the first other layer. All strings share one allocation.
-func copyAll(ctx context.Context) (entries []entry, rest context.Context) {
+// CopyAll copies the values of standard contexts, and returns the first other layer. All strings share one allocation.
+func CopyAll(ctx context.Context) (entries []Entry, rest context.Context) {
 	count, size := 0, 0
-	walk(ctx, func(_, data any) {
+	Walk(ctx, func(_, data any) {
 		count++
 		size += len(textOf(data))
 	})
 	var texts strings.Builder
 	texts.Grow(size)
-	entries = make([]entry, 0, count)
-	rest = walk(ctx, func(key, data any) {
+	entries = make([]Entry, 0, count)
+	rest = Walk(ctx, func(key, data any) {
 		start := texts.Len()
 		if n, _ := texts.WriteString(textOf(data)); n > 0 {
-			entries = append(entries, entry{key, value{data: data, kind: kindOf(data)}, texts.String()[start:]})
+			entries = append(entries, Entry{key, Value{Data: data, Kind: KindOf(data)}, texts.String()[start:]})
 		} else {
-			entries = append(entries, entry{key: key, value: copyOf(data)})
+			entries = append(entries, Entry{Key: key, Value: CopyOf(data)})
 		}
 	})
 	return entries, rest
@@ -88,23 +90,24 @@ func textOf(data any) string {
 	return ""
 }
 
-func (e *entry) get() value {
+// Get returns the value with its own string.
+func (e *Entry) Get() Value {
 	if e.text != "" {
-		e.value.data = reflect.ValueOf(e.text).Convert(reflect.TypeOf(e.value.data)).Interface()
+		e.Value.Data = reflect.ValueOf(e.text).Convert(reflect.TypeOf(e.Value.Data)).Interface()
 		e.text = ""
 	}
-	return e.value
+	return e.Value
 }
 
-// copyOf classifies a context value, and clones its strings, whose memory a web framework may reuse.
-func copyOf(data any) value {
-	v := value{data: data, kind: kindOf(data)}
-	if v.kind != plain {
+// CopyOf classifies a context value, and clones its strings, whose memory a web framework may reuse.
+func CopyOf(data any) Value {
+	v := Value{Data: data, Kind: KindOf(data)}
+	if v.Kind != Plain {
 		return v
 	}
 	switch original := reflect.ValueOf(data); original.Kind() {
 	case reflect.String, reflect.Struct, reflect.Array, reflect.Slice:
-		v.data = cloned(original).Interface()
+		v.Data = cloned(original).Interface()
 	default:
 	}
 	return v

@@ -1,0 +1,46 @@
+package ctxvalue
+
+import (
+	"database/sql"
+	"io"
+	"log/slog"
+	"testing"
+)
+
+type (
+	wrapper struct {
+		driver string
+		*sql.Conn
+	}
+	repository struct{ wrapper }
+	querier    interface {
+		Query(string, ...any) (*sql.Rows, error)
+	}
+	store struct{ querier }
+	ring  struct {
+		*ring
+		io.Closer
+	}
+)
+
+func TestKindOf(t *testing.T) {
+	t.Parallel()
+	cycle := new(ring)
+	cycle.ring = cycle
+	for name, test := range map[string]struct {
+		data any
+		want Kind
+	}{
+		"a logger":                  {slog.Default(), Logger},
+		"an embedded connection":    {&wrapper{"pgx", new(sql.Conn)}, Connection},
+		"embedded twice":            {&repository{wrapper{Conn: new(sql.Conn)}}, Connection},
+		"an embedded transaction":   {&store{new(sql.Tx)}, Transaction},
+		"an embedded pool":          {&store{new(sql.DB)}, Plain},
+		"a wrapper without one":     {new(wrapper), Plain},
+		"a cycle of embedded types": {cycle, Plain},
+	} {
+		if got := KindOf(test.data); got != test.want {
+			t.Errorf("%s has the kind %d, want %d", name, got, test.want)
+		}
+	}
+}
