@@ -17,7 +17,7 @@ func Walk(ctx context.Context, visit func(key, data any)) (rest context.Context)
 		switch layer.Type().String() {
 		case "*context.valueCtx":
 			hasValue = true
-		case "*context.cancelCtx", "*context.timerCtx", "*signal.signalCtx", "*reqctx.watched", "*background.attached":
+		case "*context.cancelCtx", "*context.timerCtx", "*signal.signalCtx", "*loadcall.watch", "*background.attached":
 		case "context.withoutCancelCtx":
 			addressable := reflect.New(layer.Type())
 			addressable.Elem().Set(layer)

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -174,11 +173,11 @@ func (rc *ReaderCounts) closeIfIdle(key localcache.Key, counts *keyCounts) {
 }
 
 // begin lets the readers of a call decide whether it goes on. It may already cancel the call. Pass the result to end.
-func (rc *ReaderCounts) begin(call *Call, load *reqctx.Load, slot *Ticket, audience Audience) *sharedCall {
+func (rc *ReaderCounts) begin(call *Call, w *watch, slot *Ticket, audience Audience) *sharedCall {
 	if audience.Keys == nil {
 		return nil
 	}
-	c := &sharedCall{Audience: audience, nested: &call.nested, load: load, slot: slot}
+	c := &sharedCall{Audience: audience, nested: &call.nested, watch: w, slot: slot}
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	rc.shedder.begin(c)

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -24,7 +23,7 @@ type Audience struct {
 type sharedCall struct {
 	Audience
 	nested *nestedTickets // of the Call
-	load   *reqctx.Load
+	watch  *watch
 	slot   *Ticket // nil if the call needs none
 
 	wantedAt   localcache.Instant // when the call queued for its slot, or else began
@@ -82,7 +81,7 @@ func (s *shedder) orphanIfUnwanted(c *sharedCall) {
 	now := localcache.Now()
 	if now >= c.KeptUntil {
 		c.cancelled = true
-		c.load.Cancel()
+		c.watch.cancel()
 		return
 	}
 	if s.isHopeless(c) {
@@ -90,7 +89,7 @@ func (s *shedder) orphanIfUnwanted(c *sharedCall) {
 		return
 	}
 	if c.KeptUntil != localcache.Never {
-		c.expiry = time.AfterFunc(c.KeptUntil.Sub(now), c.load.Cancel)
+		c.expiry = time.AfterFunc(c.KeptUntil.Sub(now), c.watch.cancel)
 	}
 	if c.Background {
 		return
@@ -153,7 +152,7 @@ func (s *shedder) isHopeless(c *sharedCall) bool {
 func (s *shedder) cancel(c *sharedCall) {
 	s.shed++
 	c.cancelled = true
-	c.load.Cancel()
+	c.watch.cancel()
 }
 
 // end records the end of a call, and returns any advice. cancelledFromOutside means that the loader has returned the
