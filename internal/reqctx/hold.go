@@ -8,6 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 )
 
+// hold adds a load to those that must end before the caller leaves. It reports false if the caller is already leaving.
 func (r *Request) hold(l *Load) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -56,6 +57,28 @@ func (l *Load) hasEnded() bool {
 		return true
 	default:
 		return false
+	}
+}
+
+// await waits until the load has ended, or the caller's context has.
+func (r *Request) await(l *Load) {
+	select {
+	case <-l.ended:
+	case <-r.done:
+	}
+}
+
+// awaitQueries awaits the loads that may be running a query. It releases r.mu meanwhile, because their lookups need it.
+func (r *Request) awaitQueries() {
+	for !r.GaveUp() {
+		i := slices.IndexFunc(r.holders, (*Load).mayQuery)
+		if i < 0 {
+			return
+		}
+		querying := r.holders[i]
+		r.mu.Unlock()
+		r.await(querying)
+		r.mu.Lock()
 	}
 }
 
@@ -110,10 +133,7 @@ func (r *Request) Reclaim() {
 	holders := slices.Clone(r.holders)
 	r.mu.Unlock()
 	for _, l := range holders {
-		select {
-		case <-l.ended:
-		case <-r.done:
-		}
+		r.await(l)
 	}
 }
 
@@ -150,9 +170,6 @@ func (r *Request) stuckLoad() *Load {
 // before a read starts over, because no load of the call can start beside that loader.
 func (r *Request) AwaitStuck() {
 	if l := r.stuckLoad(); l != nil {
-		select {
-		case <-l.ended:
-		case <-r.done:
-		}
+		r.await(l)
 	}
 }

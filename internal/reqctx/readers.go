@@ -30,7 +30,8 @@ func (r *Readers) Observe(ctx context.Context) Coverage {
 	complete := true
 	note := func(key any, v ctxvalue.Value) { complete = r.note(key, v.Withhold()) && complete }
 	coverage := everyKey
-	if rest := ctxvalue.Walk(ctx, func(key, data any) { note(key, ctxvalue.Value{Kind: ctxvalue.KindOf(data)}) }); rest != nil {
+	rest := ctxvalue.Walk(ctx, func(key, data any) { note(key, ctxvalue.Value{Kind: ctxvalue.KindOf(data)}) })
+	if rest != nil {
 		learned := r.Keys.read.all()
 		coverage = Coverage(len(learned))
 		for _, key := range learned {
