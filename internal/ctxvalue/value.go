@@ -22,7 +22,7 @@ type State uint8
 const (
 	Present  State = iota // the data is that value, which may be nil
 	Lost                  // the request has ended without leaving a copy, so its kind is unknown too
-	Withheld              // the request has had a logger or a plain value, but this load gets no request's values
+	Withheld              // the request has had a value, but this load gets no request's values
 )
 
 // IsMissing reports whether a loader gets nil in place of a value that a reader may have had.

@@ -45,7 +45,7 @@ func (l *Load) scopeToCall() bool {
 	return true
 }
 
-// isExclusive reports whether the caller must wait for the loader to return, without a time limit.
+// isExclusive reports whether the caller must wait until the load ends, and not only for pooledGrace.
 func (l *Load) isExclusive() bool { return l.scoped.Load() || l.tookConnection() }
 
 // mayQuery reports whether the loader may be running a query on the caller's transaction or connection.
@@ -83,10 +83,10 @@ func (r *Request) awaitQueries() {
 }
 
 // pooledGrace is how long a caller waits for a canceled loader that holds a pooled object, such as a *gin.Context. That
-// avoids a data race if the loader obeys its context. A slower loader only reads, and its result is discarded.
+// avoids a data race if the loader obeys its context. The result of a slower loader is discarded.
 const pooledGrace = 100 * time.Millisecond
 
-// stop cancels running loads, discards their results, and waits: pooledGrace, or without limit for an exclusive load.
+// stop cancels running loads, discards their results, and waits: pooledGrace, or until an exclusive load ends.
 func stop(loads []*Load) {
 	var running []*Load
 	for _, l := range loads {
@@ -139,6 +139,7 @@ func (r *Request) Reclaim() {
 
 // Abandon records that the loader has outlasted its timeout, and will still run at End. Call returned once the loader
 // has returned. The caller of a request-scoped load waits for that, because the loader may use anything of its request.
+// Any other caller is released by End, even if the loader has its transaction.
 func (l *Load) Abandon() (returned func()) {
 	if !l.scoped.Load() {
 		return func() {}

@@ -114,9 +114,9 @@ func (t *lateLeases) drop(id leaseID) {
 func (r *read) mayHedgeShort(now localcache.Instant) bool {
 	request, deadline := r.borrow(), r.plan.schedule.deadline
 	switch {
-	case request.HoldsConnection():
+	case request.MayUseConnection():
 		return false
-	case request.Serial(), request.Scoped():
+	case request.Serial(), request.ExpectsScope():
 		return !request.Busy() && deadline.Sub(now) >= deadline.Sub(r.plan.Began)/4
 	}
 	return now < deadline
