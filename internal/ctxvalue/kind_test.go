@@ -16,8 +16,9 @@ type (
 	querier    interface {
 		Query(string, ...any) (*sql.Rows, error)
 	}
-	store struct{ querier }
-	ring  struct {
+	store   struct{ querier }
+	Queries struct{ *sql.Tx }
+	ring    struct {
 		*ring
 		io.Closer
 	}
@@ -31,13 +32,14 @@ func TestKindOf(t *testing.T) {
 		data any
 		want Kind
 	}{
-		"a logger":                  {slog.Default(), Logger},
-		"an embedded connection":    {&wrapper{"pgx", new(sql.Conn)}, Connection},
-		"embedded twice":            {&repository{wrapper{Conn: new(sql.Conn)}}, Connection},
-		"an embedded transaction":   {&store{new(sql.Tx)}, Transaction},
-		"an embedded pool":          {&store{new(sql.DB)}, Plain},
-		"a wrapper without one":     {new(wrapper), Plain},
-		"a cycle of embedded types": {cycle, Plain},
+		"a logger":                    {slog.Default(), Logger},
+		"an embedded connection":      {&wrapper{"pgx", new(sql.Conn)}, Connection},
+		"embedded twice":              {&repository{wrapper{Conn: new(sql.Conn)}}, Connection},
+		"an embedded transaction":     {&store{new(sql.Tx)}, Transaction},
+		"sqlc's name on another type": {&Queries{new(sql.Tx)}, Transaction},
+		"an embedded pool":            {&store{new(sql.DB)}, Plain},
+		"a wrapper without one":       {new(wrapper), Plain},
+		"a cycle of embedded types":   {cycle, Plain},
 	} {
 		if got := KindOf(test.data); got != test.want {
 			t.Errorf("%s has the kind %d, want %d", name, got, test.want)
