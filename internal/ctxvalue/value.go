@@ -150,7 +150,8 @@ func cloneStrings(v reflect.Value) {
 		}
 	case reflect.Slice:
 		element := v.Type().Elem()
-		if v.Len() > 0 && (element.Kind() == reflect.String || element.PkgPath() == baggageMembers.PkgPath()) {
+		isBaggage := baggageMembers != nil && element.PkgPath() == baggageMembers.PkgPath()
+		if v.Len() > 0 && (element.Kind() == reflect.String || isBaggage) {
 			v = settable(v)
 			v.Set(reflect.AppendSlice(reflect.Zero(v.Type()), v).Slice3(0, v.Len(), v.Len()))
 			for i := range v.Len() {

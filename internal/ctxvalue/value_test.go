@@ -13,3 +13,13 @@ func TestBaggageOfAnotherShapeIsNotRecognized(t *testing.T) {
 		}
 	}
 }
+
+// It is not parallel, because it changes baggageMembers.
+func TestASliceIsCopiedWithoutKnownBaggage(t *testing.T) {
+	known := baggageMembers
+	defer func() { baggageMembers = known }()
+	baggageMembers = nil
+	if got := CopyOf([]int{1}).Data; !reflect.DeepEqual(got, []int{1}) {
+		t.Errorf("the copy is %v, want [1]", got)
+	}
+}
