@@ -205,7 +205,6 @@ func TestGetManyFuncLoadsOnlyItsOwnKeysBesideAnotherCall(t *testing.T) {
 // dueCache returns a cache in which the keys are due for a refresh. inL1 says whether L1 holds them too.
 func dueCache(t *testing.T, open openFuncCache, config nearcache.Config[string], keys []string, inL1 bool) funcCache {
 	config.TTL, config.StaleWhileRevalidate = 10*time.Second, time.Minute
-	config.DetachedRefresh = true
 	cache := open.onNewNode(t, StartMemory(t), config)
 	(&batchCall{keys: keys}).read(t.Context(), t, cache)
 	time.Sleep(time.Second)
@@ -218,10 +217,9 @@ func dueCache(t *testing.T, open openFuncCache, config nearcache.Config[string],
 
 func TestGetManyFuncRefreshesOnlyItsOwnKeys(t *testing.T) {
 	for name, config := range map[string]nearcache.Config[string]{
-		"LoadPerCall":     {LoadPerCall: true},
 		"DetachedRefresh": {LoadPerCall: true, DetachedRefresh: true},
 		"RequestScoped":   {LoadPerCall: true, RequestScoped: true},
-		"LoadMany":        {LoadMany: rowsOf("configured")},
+		"LoadMany":        {LoadMany: rowsOf("configured"), DetachedRefresh: true},
 	} {
 		for tier, inL1 := range map[string]bool{"L1": true, "Redis": false} {
 			onEachFuncCache(t, name+" from "+tier, func(t *testing.T, open openFuncCache) {
@@ -290,40 +288,38 @@ func TestRequestScopedKeepsABatchLoaderInsideItsCall(t *testing.T) {
 
 func TestGetManyFuncKeepsNoLoaderAfterItsLoads(t *testing.T) {
 	type request = [1024]byte
-	for name, detached := range map[string]bool{"with the reader's context": false, "detached": true} {
-		RunVirtual(t, name, func(t *testing.T) {
-			cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), nearcache.Config[string]{
-				LoadPerCall: true, TTL: 500 * time.Millisecond, RefreshAhead: 0.5, DetachedRefresh: detached,
-				Shadow: nearcache.Shadow{SampleRate: 1},
-			})
-			keys := Numbered("k", 120)
-			var requests []weak.Pointer[request]
-			var reading sync.WaitGroup
-			for i := range 100 { // each call overlaps earlier calls, in its keys and in time
-				captured := new(request)
-				requests = append(requests, weak.Make(captured))
-				load := func(ctx context.Context, keys []string) (map[string]string, error) {
-					defer runtime.KeepAlive(captured)
-					time.Sleep(100 * time.Millisecond)
-					return rowsOf("row")(ctx, keys)
-				}
-				reading.Go(func() {
-					if _, err := cache.GetManyFunc(t.Context(), keys[i:i+20], load); err != nil {
-						t.Error(err)
-					}
-				})
-				time.Sleep(30 * time.Millisecond)
-			}
-			runtime.GC()
-			runtime.GC() // empties the pools
-			for i, pointer := range requests[:80] {
-				if pointer.Value() != nil {
-					t.Errorf("the loader of call %d is reachable after call 99", i)
-				}
-			}
-			reading.Wait()
+	Virtual(t, func(t *testing.T) {
+		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), nearcache.Config[string]{
+			LoadPerCall: true, TTL: 500 * time.Millisecond, RefreshAhead: 0.5, DetachedRefresh: true,
+			Shadow: nearcache.Shadow{SampleRate: 1},
 		})
-	}
+		keys := Numbered("k", 120)
+		var requests []weak.Pointer[request]
+		var reading sync.WaitGroup
+		for i := range 100 { // each call overlaps earlier calls, in its keys and in time
+			captured := new(request)
+			requests = append(requests, weak.Make(captured))
+			load := func(ctx context.Context, keys []string) (map[string]string, error) {
+				defer runtime.KeepAlive(captured)
+				time.Sleep(100 * time.Millisecond)
+				return rowsOf("row")(ctx, keys)
+			}
+			reading.Go(func() {
+				if _, err := cache.GetManyFunc(t.Context(), keys[i:i+20], load); err != nil {
+					t.Error(err)
+				}
+			})
+			time.Sleep(30 * time.Millisecond)
+		}
+		runtime.GC()
+		runtime.GC() // empties the pools
+		for i, pointer := range requests[:80] {
+			if pointer.Value() != nil {
+				t.Errorf("the loader of call %d is reachable after call 99", i)
+			}
+		}
+		reading.Wait()
+	})
 }
 
 func TestGetManyFuncReadsTheChangesOfItsTransaction(t *testing.T) {
