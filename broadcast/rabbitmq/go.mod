@@ -3,7 +3,7 @@ module github.com/go-nearcache/nearcache/broadcast/rabbitmq
 go 1.26.0
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20270105193226-a36f7eca3c57
+	github.com/go-nearcache/nearcache v0.0.0-20270105223156-3f4f077116ef
 	github.com/rabbitmq/amqp091-go v1.16.0
 )
 

@@ -7,8 +7,8 @@ replace github.com/go-nearcache/nearcache => ../..
 replace github.com/go-nearcache/nearcache/goredis => ../../goredis
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20270105193226-a36f7eca3c57
-	github.com/go-nearcache/nearcache/goredis v0.0.0-20270105193226-a36f7eca3c57
+	github.com/go-nearcache/nearcache v0.0.0-20270105223156-3f4f077116ef
+	github.com/go-nearcache/nearcache/goredis v0.0.0-20270105223156-3f4f077116ef
 	github.com/redis/go-redis/v9 v9.23.0
 )
 

@@ -11,7 +11,7 @@ require go.uber.org/goleak v1.3.0 // indirect
 
 require (
 	github.com/go-json-experiment/json v0.0.0-20260213210345-44df1a37e875 // indirect
-	github.com/go-nearcache/nearcache v0.0.0-20270105193226-a36f7eca3c57
+	github.com/go-nearcache/nearcache v0.0.0-20270105223156-3f4f077116ef
 )
 
 replace github.com/go-nearcache/nearcache => ../..
