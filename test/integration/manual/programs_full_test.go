@@ -89,6 +89,8 @@ func snippetSource(t *testing.T, name string) string {
 		for _, code := range matches("(?s)```go\n(.*?)```", read(t, "docs/"+page+".md")) {
 			switch {
 			case page == "guide" && isTest(code): // TestGuideAlone runs it
+			case strings.HasPrefix(code, "func clientOptions("): // lists.md tells its reader to add this prefix
+				parts = append(parts, strings.Replace(code, `{"user:"}`, `{"user:", "orders:"}`, 1))
 			case strings.HasPrefix(code, "import ("):
 				imports, declarations, _ := strings.Cut(code, "\n)\n")
 				parts[0] = withImports(parts[0], imports+"\n)\n")
