@@ -64,7 +64,8 @@ import (
 //     WRONGTYPE instead of nil, and a denied key fails alone. Use MGet instead.
 //   - With DisableCache, a replica or a proxy that hangs up on CLIENT TRACKING delays the start. NewRueidis then
 //     returns the result of rueidis.NewClient after Dialer.Timeout.
-//   - The first read of a key does not always fill L1. Package goredis has the rules, under "What L1 caches".
+//   - The first read of a key does not always fill L1. See
+//     https://github.com/go-nearcache/nearcache/blob/main/docs/design/drop-in.md#what-l1-caches
 //   - A hit does not return its command to rueidis's pool. Pin a frequent command to avoid the allocation.
 //   - Outside a cluster and Sentinel, subscriptions share one further connection, so that their handlers can read. Up
 //     to 1,024 messages or 1 MiB wait in memory while a handler works on the previous messages.

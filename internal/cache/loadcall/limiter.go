@@ -138,6 +138,7 @@ func (l *Limiter) nestedOrForeground() Priority {
 }
 
 // readersShare returns how many slots Nested loads leave to Foreground loads: a quarter, but at least one of several.
+// A larger share would run nested loads into their outer timeouts, or fill the outer cache's own limit.
 func (l *Limiter) readersShare() int {
 	if l.Max == 1 {
 		return 0
