@@ -24,7 +24,7 @@ func (r *taker) Gap(gap broadcast.Gap) { r.gaps = append(r.gaps, gap) }
 // unconnected makes a transport that has begun, without a network, and listens on the topic "t".
 func unconnected(t testing.TB) (*Transport, *taker) {
 	t.Helper()
-	options, _, _, err := Options{}.validate()
+	options, _, _, err := Options{Bind: "127.0.0.1:0"}.validate()
 	if err != nil {
 		t.Fatal(err)
 	}
