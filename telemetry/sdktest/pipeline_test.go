@@ -11,7 +11,7 @@ import (
 func TestRefusedPipelinesHaveAnErrorType(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t)
-	n := f.node("a", nil)
+	n := f.node("refused", nil) // a name is unique in the process, so each parallel test needs its own
 	client, err := n.Rueidis()
 	check(t, err)
 	read := func(keys ...string) {
