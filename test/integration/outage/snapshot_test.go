@@ -54,8 +54,8 @@ func TestWhichRestartsGetTheSnapshotWarning(t *testing.T) {
 			name.Lead(replica)
 			return replica
 		}},
-		// Its counters are those of a primary that has restarted, and to which an operator has sent REPLICAOF NO ONE.
-		"a promoted replica that has received nothing": {load: FromSource, warnings: 1, event: func(t *testing.T, s *redistest.Server, name *redistest.Name) *redistest.Server {
+		// The same counters are left by a replica that has restarted, and has resumed an idle replication.
+		"a promoted replica that has received nothing": {load: FromSource, event: func(t *testing.T, s *redistest.Server, name *redistest.Name) *redistest.Server {
 			replica := redistest.StartReplica(t, s, redistest.Config{})
 			s.Kill()
 			Eventually(t, "the replica has lost its primary", func() bool {
