@@ -38,6 +38,7 @@ var features = map[string]feature{
 	"FailSafe, SourceLag, RefreshAhead, Verify": {change: func(o *nearcache.Options, c *config) {
 		c.FailSafe = nearcache.FailSafe{MaxAge: time.Hour, SoftTimeout: time.Second, RetryAfter: time.Second}
 		c.SourceLag, c.RefreshAhead, o.Verify.SampleRate = 10*time.Millisecond, 0.1, 0.01
+		c.DetachedRefresh = true
 	}},
 	"RequestScoped": {change: func(_ *nearcache.Options, c *config) { c.RequestScoped = true }},
 	"Tagged, StaleWhileRevalidate, no NegativeTTL": {tagged: true, change: func(_ *nearcache.Options, c *config) {
