@@ -80,6 +80,7 @@ func newStore[V any](t *testing.T, n node, config nearcache.Config[V]) store[V] 
 	config.Prefix = harness.Prefix + config.Name + ":"
 	config.LoadTimeout = harness.Slow
 	config.TTL = time.Second
+	config.CacheInTransaction = n.Transaction                 // every request then has one, so the caches would stay empty
 	detaches := n.DetachedRefresh && config.Name != "devices" // the key of a device is a UUID
 	hasRefreshes := n.RefreshAhead || n.StaleWhileRevalidate || n.RefreshInvalidated
 	config.RequestScoped = n.RequestScoped || hasRefreshes && !detaches

@@ -102,7 +102,12 @@ func newService(t *testing.T, db *database, n node) *service {
 		Load:  func(ctx context.Context, key string) (string, error) { return s.records.one(ctx, "cart", key) },
 		Store: func(ctx context.Context, key, cart string) error { return db.saveRecord(ctx, "cart", key, cart) },
 	})
-	s.users = newStore(t, n, nearcache.Config[*user]{Name: "users", Load: db.user, Store: db.saveUser})
+	s.users = newStore(t, n, nearcache.Config[*user]{
+		Name:  "users",
+		Load:  db.user,
+		Store: db.saveUser,
+		Codec: nearcache.JSON[*user](), // accepts the losses, which Update must keep out of the database
+	})
 	s.roles = newStore(t, n, nearcache.Config[[]string]{
 		Name: "roles",
 		Load: func(ctx context.Context, key string) ([]string, error) {
