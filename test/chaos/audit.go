@@ -11,6 +11,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/oracle"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
@@ -227,7 +228,7 @@ func isMaster(role rueidis.RedisMessage) bool {
 
 // versionIn returns the version in a value, or one that no write has if it is not a value of the key.
 func versionIn(value string, key int) uint64 {
-	i, err := rig.Decode([]byte(value))
+	i, err := rig.Decode([]byte(testutil.Unstamped(value)))
 	if err != nil || i.Key != key {
 		return foreignVersion
 	}

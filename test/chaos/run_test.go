@@ -14,8 +14,7 @@ import (
 
 // TestRun is a run of the whole program, too short to find much, and long enough to show that everything works.
 func TestRun(t *testing.T) {
-	var violations []oracle.Violation
-	f, err := startFleet(t.Context(), single, nearcache.RequireTracking, 1, func(v oracle.Violation) { violations = append(violations, v) })
+	f, err := startFleet(t.Context(), single, nearcache.RequireTracking, 1, func(v oracle.Violation) { t.Error(v) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,9 +23,6 @@ func TestRun(t *testing.T) {
 	}
 	if err := f.close(); err != nil {
 		t.Error(err)
-	}
-	for _, v := range violations {
-		t.Error(v)
 	}
 	t.Log(f.summary(5*time.Second, 1))
 	seen := map[oracle.Demand]bool{}
