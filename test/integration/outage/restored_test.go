@@ -3,6 +3,7 @@ package outage_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -184,7 +185,7 @@ func TestUnansweredQuestionDelaysABatchOnce(t *testing.T) {
 			nearcache.Config[string]{Load: s.load, Codec: nearcache.JSON[string]()})
 		var questions atomic.Int64
 		route.Observe(func(command []string) {
-			if len(command) == 1 && command[0] == "INFO" && questions.Add(1) == 1 {
+			if slices.Equal(command, []string{"INFO", "all"}) && questions.Add(1) == 1 {
 				go route.Freeze(memory.All)
 			}
 		})
