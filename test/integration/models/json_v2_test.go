@@ -102,7 +102,7 @@ func TestDecodingWritesIntoNoTableOfTheProgram(t *testing.T) {
 // These types lose a field, the last digit, and everything.
 type (
 	public  struct{ Name, Hash string }
-	rounded struct{ amount int64 }
+	rounded struct{ Amount int64 }
 	masked  string
 )
 
@@ -112,25 +112,29 @@ func (p public) MarshalJSONTo(e *jsontext.Encoder) error {
 	return jsonv2.MarshalEncode(e, map[string]string{"Name": p.Name})
 }
 
-func (r rounded) MarshalJSONTo(e *jsontext.Encoder) error { return jsonv2.MarshalEncode(e, r.amount) }
+func (r rounded) MarshalJSONTo(e *jsontext.Encoder) error { return jsonv2.MarshalEncode(e, r.Amount) }
 func (r *rounded) UnmarshalJSONFrom(d *jsontext.Decoder) error {
-	err := jsonv2.UnmarshalDecode(d, &r.amount)
-	r.amount -= r.amount % 10
+	err := jsonv2.UnmarshalDecode(d, &r.Amount)
+	r.Amount -= r.Amount % 10
 	return err
 }
 
-func TestUpdateKeepsWhatTheMethodsOfGo127Lose(t *testing.T) {
+func setOnlyCopy[V any](t *testing.T, value V) error {
+	return newCache(t, nearcache.Config[V]{}).Set(t.Context(), "1", value)
+}
+
+func TestWritesKeepOrRefuseWhatTheMethodsOfGo127Lose(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		wantUnchanged(t, &public{"Ada", "hash"})
 		type quantity struct {
 			json.Number // its methods are promoted
 			Unit        string
 		}
-		Mentions(t, updateLoaded(t, &struct{ Total rounded }{rounded{15}}), "loses", "Total")
-		Mentions(t, updateLoaded(t, &public{"Ada", "hash"}), "loses", "Hash")
-		Mentions(t, updateLoaded(t, &quantity{"1", "kg"}), "loses", "Unit")
-		Mentions(t, updateLoaded(t, new(masked("1234"))), "loses", "masked")
-		Check(t, updateLoaded(t, &rounded{10}))
+		Mentions(t, setOnlyCopy(t, &struct{ Total rounded }{rounded{15}}), "Total")
+		Mentions(t, setOnlyCopy(t, &public{"Ada", "hash"}), "Hash")
+		Mentions(t, setOnlyCopy(t, &quantity{"1", "kg"}), "Unit")
+		Mentions(t, setOnlyCopy(t, new(masked("1234"))), "masked")
+		Check(t, setOnlyCopy(t, &rounded{10}))
 	})
 }
 
