@@ -1,7 +1,6 @@
 package readthrough
 
 import (
-	"context"
 	"slices"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
@@ -45,9 +44,12 @@ func (e *executor) mayBeUncommitted(attempts []*attempt) bool {
 
 // keepPrivate ends the attempts of a load in a transaction. The reader whose loader has run gets the results, and the
 // others start over. A failure names its own transaction, so it is published as usual.
-func (e *executor) keepPrivate(ctx context.Context, attempts []*attempt) {
-	e.releaseUnstored(ctx, attempts)
+//
+// loadAndStore gives up the leases afterwards, so that a slow Redis does not hold back the results.
+func (e *executor) keepPrivate(attempts []*attempt) {
+	markDiscarded(attempts)
 	for _, a := range attempts {
+		e.loads.Release(a.claim)
 		if errs.Failure(a.outcome.err) != nil {
 			e.end(a.flight, a.outcome)
 			continue
