@@ -7,7 +7,6 @@ import (
 	"crypto/cipher"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
