@@ -46,3 +46,16 @@ func TestKindOf(t *testing.T) {
 		}
 	}
 }
+
+// A wrapper of sqlc's type has the field db only through a pointer, which may be nil.
+func TestKindOfEmbeddedQueries(t *testing.T) {
+	t.Parallel()
+	type generated struct{ db querier }
+	type Queries struct{ *generated }
+	if got := KindOf(&Queries{&generated{new(sql.Tx)}}); got != Transaction {
+		t.Errorf("a wrapper of a transaction has the kind %d, want %d", got, Transaction)
+	}
+	if got := KindOf(new(Queries)); got != Plain {
+		t.Errorf("an empty wrapper has the kind %d, want %d", got, Plain)
+	}
+}
