@@ -21,6 +21,13 @@ type product struct {
 	Tags        []string `json:"tags"`
 }
 
+func sampleProduct(i int) product {
+	return product{
+		ID: i, Name: "a thing of use", Description: "what it is good for, in a line", Price: 9.95,
+		Tags: []string{"new", "blue"},
+	}
+}
+
 const prefix = "product:"
 
 func id(i int) string { return fmt.Sprintf("%024d", i) }
@@ -31,7 +38,7 @@ func seed(ctx context.Context, client rueidis.Client, n int) ([]string, error) {
 	for from := 0; from < n; from += 1000 {
 		var commands rueidis.Commands
 		for i := from; i < min(from+1000, n); i++ {
-			data, err := json.Marshal(product{ID: i, Name: "a thing of use", Description: "what it is good for, in a line", Price: 9.95, Tags: []string{"new", "blue"}})
+			data, err := json.Marshal(sampleProduct(i))
 			if err != nil {
 				return nil, err
 			}

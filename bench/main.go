@@ -60,6 +60,7 @@ var suites = []suite{
 	{"memory", figures(memory)},
 	{"entries", figures(entries)},
 	{"gc", figures(smallEntries)},
+	{"headroom", figures(headroom)},
 	{"shapes", figures(shapes)},
 	{"json", figures(codecs)},
 	{decodingSuite, figures(decoding)},
