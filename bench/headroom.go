@@ -16,6 +16,7 @@ import (
 )
 
 const (
+	headroomSuite    = "headroom"
 	headroomItems    = 4000 // more than the default MaxBytes holds
 	headroomProducts = 150  // in each item, which makes about 20 KB of JSON
 	headroomRate     = 1000 // reads a second

@@ -60,7 +60,7 @@ var suites = []suite{
 	{"memory", figures(memory)},
 	{"entries", figures(entries)},
 	{"gc", figures(smallEntries)},
-	{"headroom", figures(headroom)},
+	{headroomSuite, figures(headroom)},
 	{"shapes", figures(shapes)},
 	{"json", figures(codecs)},
 	{decodingSuite, figures(decoding)},
@@ -78,10 +78,10 @@ var suites = []suite{
 }
 
 // onRequest reports whether the suite runs only if -only names it.
-func (s suite) onRequest() bool { return s.name == buildSuite }
+func (s suite) onRequest() bool { return s.name == buildSuite || s.name == headroomSuite }
 
 func main() {
-	only := flag.String("only", "", "the suites to run, separated by commas; by default all but "+buildSuite)
+	only := flag.String("only", "", "the suites to run, separated by commas; by default all but build and headroom")
 	rounds := flag.Int("rounds", 21, "rounds of each contender")
 	write := flag.Bool("write", false, "replace the sections of these suites in "+resultsFile+", and their charts and tables in the manual")
 	flag.Parse()
@@ -112,6 +112,9 @@ func run(ctx context.Context, only string, rounds int, write bool) error {
 	chosen, err := choose(only)
 	if err != nil {
 		return err
+	}
+	if len(chosen) > 1 && slices.ContainsFunc(chosen, func(s suite) bool { return s.name == headroomSuite }) {
+		return errors.New("run the suite headroom alone, because what other suites leave on the heap raises its limits")
 	}
 	if write && (*cellsFlag != "" || *baselineFlag != "" || *profilesFlag != "") {
 		return errors.New("-write records whole suites of this build: leave out -cells, -baseline and -profiles")
@@ -145,7 +148,7 @@ func run(ctx context.Context, only string, rounds int, write bool) error {
 		}
 		if write {
 			method := fmt.Sprintf("Measured on %s in %.0f s: %s", began.Format(time.DateOnly), took, setup)
-			if s.name != buildSuite { // its table has the rounds of each row
+			if s.name != buildSuite && s.name != headroomSuite { // those have rounds of their own
 				method += fmt.Sprintf(", %d rounds", rounds)
 			}
 			if err := r.save(s.name, method+"."); err != nil {
