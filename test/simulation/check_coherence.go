@@ -171,7 +171,8 @@ func checkFence(h *history, r *read) string {
 func (h *history) mayBeKept(r *read) bool {
 	applies := h.options.OnDisconnect == nearcache.ServeStale && !r.strict()
 	return applies && slices.ContainsFunc(h.events, func(e *event) bool {
-		disconnects := e.do == cutBus || e.node == r.node && (e.do == cut || e.do == cutLink)
+		timesOut := (e.do == freeze || e.do == freezeLink) && e.ended.at-e.began.at > h.options.RemoteTimeout
+		disconnects := e.do == cutBus || e.node == r.node && (e.do == cut || e.do == cutLink || timesOut)
 		return disconnects && e.began.before(r.ended) && e.began.at >= r.began.at-h.options.MaxStaleness
 	})
 }

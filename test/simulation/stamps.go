@@ -31,6 +31,9 @@ func checkRestored(h *history, r *read) string {
 	if !isSeen || !l.began.before(last.ended) || !isFetched {
 		return ""
 	}
+	if h.tagged && h.mayBeKept(r) { // a tag's invalidation leaves the item in L1, where no stamp is checked
+		return ""
+	}
 	lossless := *h
 	lossless.losses = nil
 	return checkStaleness(&lossless, r)
