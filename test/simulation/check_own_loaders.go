@@ -54,7 +54,7 @@ func checkJoinsLoad(h *history, r *read) string {
 	}
 	l := loads[0] // a later load may lack a lease
 	running := l.began.at+h.margin() < r.began.at && r.began.at+h.margin() < l.ended.at
-	visible := h.redis && !h.unmarked(l.node) || h.isRecentEnough(l, r)
+	visible := h.redis && !h.unmarked(l.node) || h.isRecentEnough(l, r) && !h.overlapsStart(l, r.item)
 	stored := h.isForeground(l) && l.rows[r.item].exists && h.storable(l, r.item) && !h.mayBeExtra(l, r.item)
 	until := max(r.ended.at, l.ended.at)
 	undisturbed := h.calm(l.wanted(), until) && h.writesWithin(r.item, l.wanted()-h.leaseTTL(), until) == 0
@@ -68,6 +68,14 @@ func checkJoinsLoad(h *history, r *read) string {
 // Without a lease, nothing proves that an older load is still current.
 func (h *history) isRecentEnough(l *load, r *read) bool {
 	return l.node == r.node && !h.fencedSince(l, r) && r.began.at+h.margin() < l.wanted()+h.options.MaxStaleness
+}
+
+// overlapsStart reports whether a read without a loader got its miss while a load of its node began. Without a lease,
+// that reply keeps later reads from joining the load.
+func (h *history) overlapsStart(l *load, i item) bool {
+	return slices.ContainsFunc(h.items[i].reads, func(other *read) bool {
+		return other.node == l.node && h.notCached(other) && other.began.at < l.began.at && l.began.at <= other.ended.at
+	})
 }
 
 // fencedSince reports whether the node of a read has made a fence since a load was asked for.
