@@ -21,12 +21,26 @@ func checkOnlyLooks(h *history, c *call) string {
 		return ""
 	case slices.ContainsFunc(h.loads, func(l *load) bool { return l.caller == c }):
 		return "it has started a load"
+	case slices.ContainsFunc(h.loads, func(l *load) bool { return h.onlyExplains(c, l) }):
+		return "it has started a detached refresh"
 	case slices.ContainsFunc(h.computations, func(m *computation) bool { return m.caller == c }):
 		return "it has started a computation"
 	case c.ended.before(h.end) && c.took() > h.margin() && h.calm(c.began.at, c.ended.at):
 		return fmt.Sprintf("it took %v", c.took())
 	}
 	return ""
+}
+
+// onlyExplains reports whether nothing but a call can have started a load that carries no caller.
+func (h *history) onlyExplains(c *call, l *load) bool {
+	follows := l.node == c.node && c.began.before(l.began) && l.began.at < c.ended.at+refreshDelay
+	if l.caller != nil || !follows || h.config.RefreshInvalidated > 0 || h.config.Shadow.SampleRate > 0 {
+		return false
+	}
+	from := c.began.at - refreshDelay
+	mayLoad := func(other *call) bool { return other.node == c.node && !other.noLoad && other.overlaps(from, l.began.at) }
+	delays := func(other *load) bool { return other != l && other.overlaps(from, c.began.at) }
+	return h.calm(from, l.began.at) && !slices.ContainsFunc(h.calls, mayLoad) && !slices.ContainsFunc(h.loads, delays)
 }
 
 // checkLookFinds expects no ErrNotCached for an item that a load has stored a moment ago.
