@@ -16,12 +16,13 @@ func (h *history) notCached(r *read) bool {
 
 // checkOnlyLooks expects that a read with NoLoad starts no load, refresh or computation, and waits for none.
 func checkOnlyLooks(h *history, c *call) string {
+	looks := func(other *call) bool { return other.noLoad }
 	switch {
 	case !c.noLoad:
 		return ""
 	case slices.ContainsFunc(h.loads, func(l *load) bool { return l.caller == c }):
 		return "it has started a load"
-	case slices.ContainsFunc(h.loads, func(l *load) bool { return h.onlyExplains(c, l) }):
+	case slices.ContainsFunc(h.loads, func(l *load) bool { return h.onlyExplains(c, l, looks) }):
 		return "it has started a detached refresh"
 	case slices.ContainsFunc(h.computations, func(m *computation) bool { return m.caller == c }):
 		return "it has started a computation"
@@ -31,16 +32,16 @@ func checkOnlyLooks(h *history, c *call) string {
 	return ""
 }
 
-// onlyExplains reports whether nothing but a call can have started a load that carries no caller.
-func (h *history) onlyExplains(c *call, l *load) bool {
+// onlyExplains reports whether a load carries no caller, and only a call or one like it can have started that load.
+func (h *history) onlyExplains(c *call, l *load, isAlike func(*call) bool) bool {
 	follows := l.node == c.node && c.began.before(l.began) && l.began.at < c.ended.at+refreshDelay
 	if l.caller != nil || !follows || h.config.RefreshInvalidated > 0 || h.config.Shadow.SampleRate > 0 {
 		return false
 	}
 	from := c.began.at - refreshDelay
-	mayLoad := func(other *call) bool { return other.node == c.node && !other.noLoad && other.overlaps(from, l.began.at) }
+	competes := func(other *call) bool { return other.node == c.node && !isAlike(other) && other.overlaps(from, l.began.at) }
 	delays := func(other *load) bool { return other != l && other.overlaps(from, c.began.at) }
-	return h.calm(from, l.began.at) && !slices.ContainsFunc(h.calls, mayLoad) && !slices.ContainsFunc(h.loads, delays)
+	return h.calm(from, l.began.at) && !slices.ContainsFunc(h.calls, competes) && !slices.ContainsFunc(h.loads, delays)
 }
 
 // checkLookFinds expects no ErrNotCached for an item that a load has stored a moment ago.

@@ -25,13 +25,18 @@ func checkOwnKeys(h *history) string {
 // checkOwnLoader expects that a load with the context values of a read calls the loader that this read has passed.
 // If the read has passed none, the load must call that of the cache.
 func checkOwnLoader(h *history) string {
+	passes := func(c *call) bool { return len(c.reads) > 0 && h.passesLoader(c.step) }
 	for n, l := range h.loads {
 		var expected *call
-		if l.caller != nil && len(l.caller.reads) > 0 && h.passesLoader(l.caller.step) {
+		if l.caller != nil && passes(l.caller) {
 			expected = l.caller
 		}
 		if l.caller != nil && l.owner != expected {
 			return fmt.Sprintf("load %d for %v has called another loader", n+1, l.caller)
+		}
+		hasStarted := func(c *call) bool { return passes(c) && h.onlyExplains(c, l, passes) }
+		if l.caller == nil && l.owner == nil && slices.ContainsFunc(h.calls, hasStarted) {
+			return fmt.Sprintf("load %d is a detached refresh that has ignored its reader's loader", n+1)
 		}
 	}
 	return ""
