@@ -39,7 +39,9 @@ func (h *history) onlyExplains(c *call, l *load, isAlike func(*call) bool) bool 
 		return false
 	}
 	from := c.began.at - refreshDelay
-	competes := func(other *call) bool { return other.node == c.node && !isAlike(other) && other.overlaps(from, l.began.at) }
+	competes := func(other *call) bool {
+		return other.node == c.node && !isAlike(other) && other.overlaps(from, l.began.at)
+	}
 	delays := func(other *load) bool { return other != l && other.overlaps(from, c.began.at) }
 	return h.calm(from, l.began.at) && !slices.ContainsFunc(h.calls, competes) && !slices.ContainsFunc(h.loads, delays)
 }
