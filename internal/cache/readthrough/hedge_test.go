@@ -38,8 +38,7 @@ func TestDecideHedge(t *testing.T) {
 		"a larger batch":           {progress{state: loading, keys: keys + 1}, afterHalf},
 		"a live node or a write":   {progress{state: awaitingLease, keys: keys, lease: lease}, steps{wait, wait, hedgeShort, wait}},
 		"a live node's larger one": {progress{state: awaitingLease, keys: keys + 1, lease: lease}, afterHalf},
-		"a lease without holder":   {progress{state: awaitingLease, unresponsive: true, lease: lease}, afterHalf},
-		"a dead node":              {progress{state: awaitingLease, unresponsive: true, dead: true, lease: lease}, steps{hedge, hedge, hedge, wait}},
+		"a dead node":              {progress{state: awaitingLease, dead: true, lease: lease}, steps{hedge, hedge, hedge, wait}},
 		"a write with SourceLag":   {progress{state: awaitingLease}, never},
 	} {
 		for i, reader := range readers {

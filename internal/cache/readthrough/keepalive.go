@@ -44,8 +44,7 @@ func (e *executor) watchHolder(ctx context.Context, f *flight) localcache.Instan
 	p.lease, p.leaseSince = f.leases.lease, f.leases.since
 	holder := l2.HolderOf(e.Keys.Full(f.key), f.reply.Data)
 	publish := func() {
-		p.keys, p.unresponsive = holder.Keys, f.leases.unresponsive
-		p.dead = p.unresponsive && holder.Named()
+		p.keys, p.dead = holder.Keys, f.leases.unresponsive
 		f.status.set(p)
 	}
 	publish()

@@ -37,12 +37,12 @@ func wantAnswer(t *testing.T, answers <-chan Answer, want string) {
 	}
 }
 
-// A lease that names no holder has no keepalive, so the reader waits for the holder's value.
-func waitsForHolder(t *testing.T, s sample) {
+// A write has no keepalive, so the reader waits for the writer's value.
+func waitsForWriter(t *testing.T, s sample) {
 	server, answers := readLeased(t, s)
 	wantNoAnswer(t, answers, leaseWait)
-	server.Do(t, "SET", Prefix+"a", "of the holder")
-	wantAnswer(t, answers, "of the holder")
+	server.Do(t, "SET", Prefix+"a", "of the writer")
+	wantAnswer(t, answers, "of the writer")
 }
 
 // wantOwnLoad fails the test unless the reader loads the item while the sample's lease is still in Redis.
@@ -55,7 +55,7 @@ func wantOwnLoad(t *testing.T, s sample, server Redis, answers <-chan Answer) {
 	}
 }
 
-// A new lease counts as the first keepalive of its holder. No other follows here.
+// The reader first waits for the holder, from which no keepalive comes.
 func outlastsSilentHolder(t *testing.T, s sample) {
 	server, answers := readLeased(t, s)
 	wantNoAnswer(t, answers, 300*time.Millisecond)
