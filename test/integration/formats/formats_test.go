@@ -40,7 +40,7 @@ var openers = map[string]opener{
 	"update-lock":        virtual(obeysUpdateLock),
 
 	"lag":            both(storesNoLaggingLoad, virtual(updatesNoLaggingRow)),
-	"lag-in-cluster": obeysSecondLagTombstone,
+	"lag-in-cluster": obeysLagTombstoneInSlot,
 	"gone":           virtual(servesNoDeletedValue(braceKeys...)),
 	"gone-all":       virtual(servesNoDeletedValue("a", "b")),
 	"forget":         virtual(servesNoDeletedValue("a")),

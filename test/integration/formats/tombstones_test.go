@@ -42,7 +42,7 @@ func wantUnstored(t *testing.T, s sample, keys ...string) {
 func storesNoLaggingLoad(t *testing.T, s sample) { wantUnstored(t, s, braceKeys...) }
 
 // In a cluster, the script cannot read the usual tombstones of these keys, which are in other slots.
-func obeysSecondLagTombstone(t *testing.T, s sample) {
+func obeysLagTombstoneInSlot(t *testing.T, s sample) {
 	inSlot := s.only(func(key string) bool { return !strings.Contains(key, "{"+Prefix) })
 	wantUnstored(t, inSlot, "a}b", "a{}b")
 }
