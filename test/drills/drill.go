@@ -141,6 +141,7 @@ func (d *drill) run(ctx context.Context) ([]*outcome, error) {
 		a.mu.Unlock()
 		a.spawn(ctx, a.close)
 	}
+	d.awaitCalls(ctx, all)
 	d.awaitClosed(ctx, all)
 	results := lists.Map(d.actors, func(a *actor) *outcome { return all[a] })
 	judgeDrill(results, d.event, d.untimed)
@@ -166,11 +167,17 @@ func (d *drill) underTraffic(ctx context.Context, all outcomes, do func(traffic 
 	if err = errors.Join(err, <-written); err != nil {
 		return err
 	}
-	d.await(ctx, rig.Patience, readPace, func() bool { return !slices.ContainsFunc(d.actors, func(a *actor) bool { return a.busy.Load() > 0 }) })
-	for a, o := range all {
-		o.hangs = o.hangs || a.busy.Load() > 0
-	}
+	d.awaitCalls(ctx, all)
 	return ctx.Err()
+}
+
+// awaitCalls waits for the calls that are under way, and notes the actors whose calls hang.
+func (d *drill) awaitCalls(ctx context.Context, all outcomes) {
+	isBusy := func(a *actor) bool { return a.busy.Load() > 0 }
+	d.await(ctx, rig.Patience, readPace, func() bool { return !slices.ContainsFunc(d.actors, isBusy) })
+	for a, o := range all {
+		o.hangs = o.hangs || isBusy(a)
+	}
 }
 
 // doEvent does the event, and waits until the clients work again.

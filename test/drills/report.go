@@ -80,7 +80,7 @@ func describeDrills(reports []drillReport, expected expectations, verbose bool) 
 	}
 	section("Expected failures", occurred)
 	section("Expected failures that did not occur: remove those that are fixed from expected.go", absent)
-	section("Failures that did not repeat, and do not count", unrepeated)
+	section("Failures that do not count, because a second run had none", unrepeated)
 	section("UNEXPECTED FAILURES", instances[nil])
 	return text, len(instances[nil])
 }

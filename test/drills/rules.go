@@ -66,7 +66,8 @@ func (c check) isRate() bool { return c == moreCommands || c == moreTokens }
 
 // inexcusable reports whether one instance counts, although it may not repeat.
 func (c check) inexcusable() bool {
-	return c == staleRead || c == lostInvalidation || c == destroyedValue || c == panicked
+	wrongData := c == staleRead || c == lostInvalidation || c == destroyedValue || c == overwrittenWrite
+	return wrongData || c == hungCall || c == panicked
 }
 
 // timed reports whether a slow machine alone can fail the check. A start has timeouts that a drop-in client cannot raise.
@@ -151,22 +152,22 @@ func judgeDrill(all []*outcome, e *drillEvent, untimed bool) {
 		if o.client.plain == "" {
 			continue
 		}
+		plains := o.plains(all)
+		// A drop-in client reads where its plain client does, so it cannot be fresher.
+		if o.stale != "" && (o.client.typed() || !slices.ContainsFunc(plains, func(p *outcome) bool { return p.stale != "" })) {
+			o.find(staleRead, "%s", o.stale)
+		}
+		if o.hangs {
+			o.find(hungCall, "a call has not returned long after its deadline")
+		}
 		if unfit := of(all, o.Client, steady)[0].unfit; unfit != "" {
 			if o.Phase == steady {
 				o.find(neverWorks, "before the event: %s", unfit)
 			}
 			continue
 		}
-		plains := o.plains(all)
-		// A drop-in client reads where its plain client does, so it cannot be fresher.
-		if o.stale != "" && (o.client.typed() || !slices.ContainsFunc(plains, func(p *outcome) bool { return p.stale != "" })) {
-			o.find(staleRead, "%s", o.stale)
-		}
 		if o.misreport != "" {
 			o.find(wrongReport, "%s", o.misreport)
-		}
-		if o.hangs {
-			o.find(hungCall, "a call has not returned long after its deadline")
 		}
 		if o.client.dropIn {
 			o.compareCalls(plains, e)

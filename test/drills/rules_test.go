@@ -168,29 +168,70 @@ func failing(checks ...check) []*outcome {
 
 func TestDrillFailuresAreConfirmed(t *testing.T) {
 	expected := expectations{{"known", []string{"restart"}, []string{"cache"}, []check{lateClose}}}
-	for _, test := range []struct {
-		name       string
-		attempts   [][]check
+	for name, test := range map[string]struct {
+		runs       [][]check
 		unexpected int
 	}{
-		{"expected", [][]check{{lateClose}}, 0},
-		{"repeated", [][]check{{lateCall}, {lateCall}, {lateCall}}, 1},
-		{"not repeated", [][]check{{lateCall}, {hungCall}}, 0},
-		{"stale once", [][]check{{staleRead}}, 1},
-		{"stale in a repetition", [][]check{{lateCall}, {staleRead}}, 1},
+		"expected":                 {[][]check{{lateClose}}, 0},
+		"not repeated":             {[][]check{{lateCall, failedCall}, {}}, 0},
+		"then an expected one":     {[][]check{{lateCall}, {lateClose}}, 0},
+		"repeated":                 {[][]check{{lateCall}, {lateCall}}, 2},
+		"twice, in two ways":       {[][]check{{lateCall}, {failedCall}}, 2},
+		"stale in a repetition":    {[][]check{{lateCall}, {staleRead}}, 2},
+		"stale once":               {[][]check{{staleRead}}, 1},
+		"one lost invalidation":    {[][]check{{lostInvalidation}}, 1},
+		"one destroyed value":      {[][]check{{destroyedValue}}, 1},
+		"one overwritten write":    {[][]check{{overwrittenWrite}}, 1},
+		"one hung call":            {[][]check{{hungCall}}, 1},
+		"one panic":                {[][]check{{panicked}}, 1},
+		"lost data and a late one": {[][]check{{overwrittenWrite, lateCall}}, 2},
 	} {
 		runs := 0
-		r := confirm(drillRequest{Event: "restart"}, 3, expected, func() ([]*outcome, error) {
-			runs++
-			return failing(test.attempts[runs-1]...), nil
+		reports := confirm(drillRequest{Event: "restart"}, expected, func() ([]*outcome, error) {
+			if runs++; runs > len(test.runs) {
+				return failing(), nil
+			}
+			return failing(test.runs[runs-1]...), nil
 		})
-		if text, unexpected := describeDrills([]drillReport{r}, expected, false); unexpected != test.unexpected || runs != len(test.attempts) {
-			t.Errorf("%s: %d unexpected failures after %d runs:\n%s", test.name, unexpected, runs, text)
+		text, unexpected := describeDrills(reports, expected, true)
+		if unexpected != test.unexpected || runs != len(test.runs) {
+			t.Errorf("%s: %d unexpected failures after %d runs:\n%s", name, unexpected, runs, text)
+		}
+		if all := slices.Concat(test.runs...); strings.Count(text, ": rule ") != len(all) {
+			t.Errorf("%s: the report does not have each of %q once:\n%s", name, all, text)
 		}
 	}
-	if r := confirm(drillRequest{}, 3, nil, func() ([]*outcome, error) { return nil, errors.New("no server") }); r.err == nil {
-		t.Error("a drill that cannot be done is no error")
+}
+
+func TestDrillThatCannotBeDoneIsNotExcused(t *testing.T) {
+	errBroken := errors.New("no server")
+	for broken := 1; broken <= 2; broken++ {
+		runs := 0
+		reports := confirm(drillRequest{Event: "restart"}, nil, func() ([]*outcome, error) {
+			if runs++; runs == broken {
+				return nil, errBroken
+			}
+			return failing(lateCall), nil
+		})
+		if len(reports) != broken || !errors.Is(reports[broken-1].err, errBroken) {
+			t.Errorf("after an error in run %d, the reports are %+v", broken, reports)
+		}
 	}
+}
+
+// A second run can excuse that a client did not work before the event. It must not excuse more with it.
+func TestUnfitClientIsJudgedForStaleReadsAndHungCalls(t *testing.T) {
+	all := soundOutcomes()
+	o := of(all, "cache", steady)[0]
+	o.unfit, o.stale, o.hangs = "refused", "old", true
+	judgeDrill(all, new(drillEvent), false)
+	if !o.has(staleRead) || !o.has(hungCall) {
+		t.Errorf("found only %v", o.Findings)
+	}
+}
+
+func (o *outcome) has(c check) bool {
+	return slices.ContainsFunc(o.Findings, func(f finding) bool { return f.Check == c })
 }
 
 func TestExpectedFailureThatDidNotOccurIsReported(t *testing.T) {
@@ -206,7 +247,7 @@ func TestExpectedFailureThatDidNotOccurIsReported(t *testing.T) {
 }
 
 func TestExpectedFailuresNameWhatExists(t *testing.T) {
-	o := drillOptions{parallel: 1, attempts: 1}
+	o := drillOptions{parallel: 1}
 	o.quota.Busy = 0.65
 	for _, e := range expectedFailures {
 		o.events, o.clients = strings.Join(e.events, ","), strings.Join(e.clients, ",")

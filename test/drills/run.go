@@ -112,10 +112,10 @@ func (r drillRequest) runProcess(ctx context.Context) (results []*outcome, err e
 
 // drillOptions are the flags of a run of drills.
 type drillOptions struct {
-	untimed, verbose   bool
-	events, clients    string
-	parallel, attempts int
-	quota              quotaSettings
+	untimed, verbose bool
+	events, clients  string
+	parallel         int
+	quota            quotaSettings
 }
 
 func drillFlags() *drillOptions {
@@ -125,7 +125,6 @@ func drillFlags() *drillOptions {
 	flag.BoolVar(&o.untimed, "untimed", false, "leave out the verdicts that depend on the speed of the machine")
 	flag.BoolVar(&o.verbose, "v", false, "also print each instance of an expected failure, and the logs of quota events")
 	flag.IntVar(&o.parallel, "parallel", 4, "how many run side by side")
-	flag.IntVar(&o.attempts, "attempts", 3, "in how many runs of its drill in a row an unexpected failure must occur; a stale read or a panic always counts")
 	flag.Float64Var(&o.quota.Busy, "busy", 0.65, "in quota events, the share of its CPU limit that a warm node uses")
 	flag.BoolVar(&o.quota.Traced, "traced", false, "in quota events, trace every request")
 	flag.DurationVar(&o.quota.Distance, "distance", 0, "in quota events, add this to each round trip")
@@ -155,8 +154,8 @@ func (o *drillOptions) requests(topology string, seed uint64) (requests []drillR
 	if !slices.Contains([]string{single, clustered, watched}, topology) {
 		return nil, fmt.Errorf("drills: -topology is %q: for drills it must be single, cluster or sentinel", topology)
 	}
-	if o.parallel < 1 || o.attempts < 1 {
-		return nil, fmt.Errorf("drills: -parallel is %d and -attempts is %d: both must be positive", o.parallel, o.attempts)
+	if o.parallel < 1 {
+		return nil, fmt.Errorf("drills: -parallel is %d: it must be positive", o.parallel)
 	}
 	if o.quota.Busy <= 0 || o.quota.Busy >= 1 {
 		return nil, fmt.Errorf("drills: -busy is %v: it must be between 0 and 1", o.quota.Busy)
@@ -208,7 +207,7 @@ func (o *drillOptions) run(ctx context.Context, topology string, seed uint64) (k
 	}
 	fmt.Printf("%d drills, seed %d\n", len(requests), seed)
 	began := time.Now()
-	reports, slots := make([]drillReport, len(requests)), make(chan struct{}, o.parallel)
+	runs, slots := make([][]drillReport, len(requests)), make(chan struct{}, o.parallel)
 	var all sync.WaitGroup
 	for i, request := range requests {
 		if request.isQuota() { // its nodes need their whole quotas, so it runs alone
@@ -218,68 +217,61 @@ func (o *drillOptions) run(ctx context.Context, topology string, seed uint64) (k
 		all.Go(func() {
 			defer func() { <-slots }()
 			began := time.Now()
-			reports[i] = confirm(request, o.attempts, expectedFailures, func() ([]*outcome, error) { return request.run(ctx) })
+			runs[i] = confirm(request, expectedFailures, func() ([]*outcome, error) { return request.run(ctx) })
 			fmt.Printf("  %-24s %5v  %v\n", request.Event, time.Since(began).Round(time.Second), settingsOf(seed, eventNamed(request.Event)))
 		})
 	}
 	all.Wait()
+	reports := slices.Concat(runs...)
 	text, unexpected := describeDrills(reports, expectedFailures, o.verbose)
-	fmt.Printf("\n%s\n%d drills in %v, %d unexpected failures, seed %d\n", text, len(reports), time.Since(began).Round(time.Second), unexpected, seed)
+	fmt.Printf("\n%s\n%d drills in %v, %d unexpected failures, seed %d\n",
+		text, len(requests), time.Since(began).Round(time.Second), unexpected, seed)
 	return unexpected == 0, errors.Join(lists.Map(reports, func(r drillReport) error { return r.err })...)
 }
 
-// A drillReport is the verdict of one drill.
+// A drillReport is the verdict of one run of a drill.
 type drillReport struct {
 	drillRequest
 	outcomes   []*outcome
-	unrepeated []string // what went wrong in one attempt, and not in the next
+	unrepeated []string // the failures of an earlier run, which this run has excused
 	err        error    // the drill could not be done
 }
 
-// confirm runs a drill again while it has unexpected failures, and keeps those that occur each time. A call can fail by bad luck while that of
-// the plain client does not. No luck excuses a stale read or a panic.
-func confirm(request drillRequest, attempts int, expected expectations, run func() ([]*outcome, error)) drillReport {
-	r := drillReport{drillRequest: request}
-	doubtful := func(o *outcome, f finding) bool {
-		return !f.Check.inexcusable() && expected.find(request.Event, o.Client, f.Check) == nil
-	}
-	for attempt := 1; attempt <= attempts; attempt++ {
-		again, err := run()
+// confirm runs a drill, and returns the runs that count. A call can fail by bad luck while that of the plain client
+// does not. So a drill with only excusable failures runs once more, and passes if that run has no unexpected failure.
+//
+// A drill that could not be done is not repeated, because its error may hide lost data or a hung call.
+func confirm(request drillRequest, expected expectations, run func() ([]*outcome, error)) []drillReport {
+	once := func() drillReport {
+		outcomes, err := run()
 		if err != nil {
-			if attempt == attempts || strings.Contains(err.Error(), "\ngoroutine ") {
-				r.err = fmt.Errorf("drills: drill %s: %w", request.Event, err)
-				break
-			}
-			r.unrepeated = append(r.unrepeated, fmt.Sprintf("%s: %v", request.Event, err))
-			continue
+			err = fmt.Errorf("drills: drill %s: %w", request.Event, err)
 		}
-		if r.outcomes == nil {
-			r.outcomes = again
-		}
-		open := false
-		for _, o := range r.outcomes {
-			repeated := func(c check) bool {
-				return slices.ContainsFunc(of(again, o.Client, phases...), func(other *outcome) bool { return other.has(c) })
-			}
-			o.Findings = lists.Filter(o.Findings, func(f finding) bool {
-				if doubtful(o, f) && !repeated(f.Check) {
-					r.unrepeated = append(r.unrepeated, f.describe(request.Event, o))
-					return false
-				}
-				open = open || doubtful(o, f)
-				return true
-			})
-			for _, later := range of(again, o.Client, o.Phase) {
-				o.Findings = append(o.Findings, lists.Filter(later.Findings, func(f finding) bool { return f.Check.inexcusable() && !o.has(f.Check) })...)
-			}
-		}
-		if !open {
-			break
-		}
+		return drillReport{drillRequest: request, outcomes: outcomes, err: err}
 	}
-	return r
+	first := once()
+	failures, excusable := first.unexpected(expected)
+	if first.err != nil || len(failures) == 0 || !excusable {
+		return []drillReport{first}
+	}
+	second := once()
+	if again, _ := second.unexpected(expected); second.err != nil || len(again) > 0 {
+		return []drillReport{first, second}
+	}
+	second.unrepeated = failures
+	return []drillReport{second}
 }
 
-func (o *outcome) has(c check) bool {
-	return slices.ContainsFunc(o.Findings, func(f finding) bool { return f.Check == c })
+// unexpected describes the unexpected failures of a run, and reports whether bad luck could explain them all.
+func (r drillReport) unexpected(expected expectations) (failures []string, excusable bool) {
+	excusable = true
+	for _, o := range r.outcomes {
+		for _, f := range o.Findings {
+			if expected.find(r.Event, o.Client, f.Check) == nil {
+				failures = append(failures, f.describe(r.Event, o))
+				excusable = excusable && !f.Check.inexcusable()
+			}
+		}
+	}
+	return failures, excusable
 }
