@@ -92,6 +92,8 @@ type subject struct {
 	sweep func(context.Context) error                        // invalidates a part of that prefix
 	close func(context.Context) error
 
+	waitPending func(context.Context) error // of a typed client
+
 	pop    func(context.Context) error // see waits.go
 	listen func(ctx context.Context, channel string) error
 
@@ -161,6 +163,7 @@ func openTyped(ctx context.Context, a *actor, reader func(*nearcache.Client, *su
 		return nil, err
 	}
 	s := &subject{close: closeClient, health: func() error { return healthOf(client) }, serving: func() bool { return client.Health().Serving }}
+	s.waitPending = client.WaitPending
 	s.sweep = func(ctx context.Context) error { return client.InvalidatePrefix(ctx, a.ownPrefix+"old:") }
 	config := nearcache.Config[string]{Name: "own", Prefix: a.ownPrefix, Codec: nearcache.String()}
 	if a.client.early {

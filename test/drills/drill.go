@@ -43,11 +43,17 @@ const (
 	untimedLimit = 90 * time.Second
 )
 
+// limit returns how long the drill waits for what should take at most timed.
+func (d *drill) limit(timed time.Duration) time.Duration {
+	if d.untimed {
+		return untimedLimit
+	}
+	return timed
+}
+
 // await polls until the condition holds or the limit has passed. Stalls of the process extend the limit, to at most twice.
 func (d *drill) await(ctx context.Context, limit, pace time.Duration, condition func() bool) {
-	if d.untimed {
-		limit = untimedLimit
-	}
+	limit = d.limit(limit)
 	began, stalled := time.Now(), d.stalls.total()
 	for !condition() && time.Since(began) < limit+min(limit, d.stalls.total()-stalled) {
 		if background.Pause(ctx, pace) != nil {

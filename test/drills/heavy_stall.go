@@ -79,7 +79,7 @@ func (c *stalledClient) run(ctx context.Context, primary *redistest.Server) (*ou
 	if err := primary.Pause(); err != nil {
 		return nil, err
 	}
-	traffic, stop := context.WithTimeout(ctx, outage+workLimit)
+	traffic, stop := context.WithTimeout(ctx, outage+c.drill.limit(workLimit))
 	defer stop()
 	var running sync.WaitGroup
 	for worker := range stallWorkers {
@@ -91,8 +91,23 @@ func (c *stalledClient) run(ctx context.Context, primary *redistest.Server) (*ou
 	if err != nil {
 		return nil, err
 	}
-	time.Sleep(stallSettling)
+	if err := c.settle(ctx); err != nil {
+		return nil, err
+	}
 	return c.outcome(ctx, primary)
+}
+
+// settle waits for the late writes, and then for the node's pending work. A cache with a loader deletes a late value,
+// which can take seconds. Until then, Redis holds an earlier write.
+func (c *stalledClient) settle(ctx context.Context) error {
+	time.Sleep(stallSettling)
+	waitPending := c.subject.Load().waitPending
+	if waitPending == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, rig.Patience)
+	defer cancel()
+	return waitPending(ctx)
 }
 
 // open starts the client, and waits until it has a connection for its writes.

@@ -1,11 +1,15 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
 func TestHeavyStallRules(t *testing.T) {
@@ -19,6 +23,8 @@ func TestHeavyStallRules(t *testing.T) {
 		"at the limits":            {"NewRueidis", stallResult{ReadOverrun: grace, WriteOverrun: grace}, held, nil},
 		"an overwritten write":     {"cache", stallResult{Overwritten: 1}, held, []check{overwrittenWrite}},
 		"as with the plain client": {"NewRueidis", stallResult{Overwritten: 1}, stallResult{Overwritten: 1}, nil},
+		"no excuse for a cache":    {"cache", stallResult{Overwritten: 1}, stallResult{Overwritten: 1}, []check{overwrittenWrite}},
+		"unlike the plain client":  {"NewRueidis", stallResult{Overwritten: 1}, held, []check{overwrittenWrite}},
 		"no acknowledgement":       {"cache", stallResult{Unacknowledged: 1}, held, []check{neverWorks}},
 		"a late read":              {"NewRueidis", stallResult{ReadOverrun: over}, held, []check{lateCall}},
 		"a late write":             {"NewRueidis", stallResult{WriteOverrun: over}, held, []check{lateCall}},
@@ -44,9 +50,22 @@ func TestHeavyStallRules(t *testing.T) {
 		if text, unexpected := describeDrills([]drillReport{report}, nil, false); unexpected != len(test.want) {
 			t.Errorf("%s: %d unexpected failures:\n%s", name, unexpected, text)
 		}
-		untimed := lists.Filter(test.want, func(c check) bool { return c == overwrittenWrite })
+		untimed := lists.Filter(test.want, func(c check) bool { return c != lateCall })
 		if got := checksOf(judge(true)); !slices.Equal(got, untimed) {
 			t.Errorf("%s: an untimed drill finds %v, want %v", name, got, untimed)
 		}
 	}
+}
+
+func TestHeavyStallAwaitsPendingWork(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		c := &stalledClient{actor: new(actor)}
+		c.subject.Store(&subject{waitPending: func(ctx context.Context) error {
+			<-ctx.Done()
+			return nearcache.ErrPending
+		}})
+		if err := c.settle(t.Context()); !errors.Is(err, nearcache.ErrPending) {
+			t.Errorf("work that stays pending gives the error %v", err)
+		}
+	})
 }

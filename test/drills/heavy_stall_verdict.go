@@ -15,24 +15,22 @@ type stallResult struct {
 	ReadOverrun, WriteOverrun time.Duration // the most that a call has outlasted its deadline
 }
 
-// judgeHeavyStall applies rules 1, 3 and 4. A client may lose a write only if its plain client does.
+// judgeHeavyStall applies rules 1, 3 and 4. Only a drop-in client may lose a write, and only if its plain client does.
 func judgeHeavyStall(outcomes []*outcome, untimed bool) {
 	for _, o := range outcomes {
 		if o.client.plain == "" {
 			continue
 		}
 		own, plain := o.Stall, of(outcomes, o.client.plain, steady)[0].Stall
-		if own.Overwritten > 0 && plain.Overwritten == 0 {
+		likePlain := o.client.dropIn && plain.Overwritten > 0
+		if own.Overwritten > 0 && !likePlain {
 			o.find(overwrittenWrite, "earlier writes have replaced %d of %d acknowledged ones",
 				own.Overwritten, stallWorkers)
-		}
-		if untimed {
-			continue
 		}
 		if own.Unacknowledged > plain.Unacknowledged {
 			o.find(neverWorks, "%d of %d writers never succeed", own.Unacknowledged, stallWorkers)
 		}
-		if max(own.ReadOverrun, own.WriteOverrun) > grace {
+		if !untimed && max(own.ReadOverrun, own.WriteOverrun) > grace {
 			o.find(lateCall, "a read outlasts its deadline by %v, and a write by %v",
 				own.ReadOverrun.Round(time.Millisecond), own.WriteOverrun.Round(time.Millisecond))
 		}

@@ -92,12 +92,7 @@ func closeFurtherNode(ctx context.Context, closeNode func(context.Context) error
 }
 
 // lossLimit is how long a node may take to deliver its invalidations to a new primary.
-func (d *drill) lossLimit() time.Duration {
-	if d.untimed {
-		return untimedLimit
-	}
-	return workLimit
-}
+func (d *drill) lossLimit() time.Duration { return d.limit(workLimit) }
 
 func (a *actor) judgeLoss(ctx context.Context, loss *rig.Loss) error {
 	wrong, destroyed, err := loss.Judge(ctx, a.drill.lossLimit())
