@@ -23,6 +23,7 @@ const (
 	stallWorkers  = 200 // each has a writer and a reader
 	stallDeadline = 50 * time.Millisecond
 	stallSettling = time.Second / 2 // after the last acknowledgement, for writes that are still on their way
+	stallEasing   = 5 * time.Second // after the stall: see deadlineAfter
 )
 
 var heavyStallEvents = []*drillEvent{
@@ -34,6 +35,7 @@ var heavyStallEvents = []*drillEvent{
 // A stalledClient writes rising numbers to one key for each worker, until one write of each is acknowledged.
 type stalledClient struct {
 	*actor
+	paused       time.Time         // when the stall began
 	acknowledged [stallWorkers]int // 0 if no write has succeeded
 }
 
@@ -79,6 +81,7 @@ func (c *stalledClient) run(ctx context.Context, primary *redistest.Server) (*ou
 	if err := primary.Pause(); err != nil {
 		return nil, err
 	}
+	c.paused = time.Now()
 	traffic, stop := context.WithTimeout(ctx, outage+c.drill.limit(workLimit))
 	defer stop()
 	var running sync.WaitGroup
@@ -161,9 +164,22 @@ func (c *stalledClient) work(ctx context.Context, worker int) {
 func (c *stalledClient) repeat(ctx context.Context, kind callKind, do func(ctx context.Context, turn int) error) {
 	for turn := 1; ctx.Err() == nil; turn++ {
 		next := time.Now().Add(stallDeadline)
-		_ = c.call(ctx, kind, stallDeadline, func(ctx context.Context) error { return do(ctx, turn) }) // it is tallied
+		deadline := c.deadlineAfter(time.Since(c.paused))
+		_ = c.call(ctx, kind, deadline, func(ctx context.Context) error { return do(ctx, turn) }) // it is tallied
 		_ = background.Pause(ctx, time.Until(next))
 	}
+}
+
+// deadlineAfter returns the deadline of a call that begins this long after the stall has begun.
+//
+// go-redis replaces the connection of each call that times out. On a busy machine, those handshakes then make all calls
+// time out, with and without Attach. A longer deadline ends that circle, so that there are writes to judge.
+func (c *stalledClient) deadlineAfter(elapsed time.Duration) time.Duration {
+	onGoRedis := c.client.name == plainGoRedis || c.client.plain == plainGoRedis
+	if onGoRedis && elapsed > outage+stallEasing {
+		return typedDeadline
+	}
+	return stallDeadline
 }
 
 // outcome compares the acknowledged writes with what Redis holds.

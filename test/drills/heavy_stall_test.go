@@ -26,6 +26,7 @@ func TestHeavyStallRules(t *testing.T) {
 		"no excuse for a cache":    {"cache", stallResult{Overwritten: 1}, stallResult{Overwritten: 1}, []check{overwrittenWrite}},
 		"unlike the plain client":  {"NewRueidis", stallResult{Overwritten: 1}, held, []check{overwrittenWrite}},
 		"no acknowledgement":       {"cache", stallResult{Unacknowledged: 1}, held, []check{neverWorks}},
+		"Attach never succeeds":    {"Attach", stallResult{Unacknowledged: 1}, held, []check{neverWorks}},
 		"a late read":              {"NewRueidis", stallResult{ReadOverrun: over}, held, []check{lateCall}},
 		"a late write":             {"NewRueidis", stallResult{WriteOverrun: over}, held, []check{lateCall}},
 	} {
@@ -68,4 +69,17 @@ func TestHeavyStallAwaitsPendingWork(t *testing.T) {
 			t.Errorf("work that stays pending gives the error %v", err)
 		}
 	})
+}
+
+func TestOnlyClientsOnGoRedisGetALongerDeadline(t *testing.T) {
+	for _, client := range drillClients {
+		c := &stalledClient{actor: &actor{client: client}}
+		if got := c.deadlineAfter(outage + stallEasing); got != stallDeadline {
+			t.Errorf("%s has a deadline of %v soon after the stall", client.name, got)
+		}
+		want := client.name == "Attach" || client.name == plainGoRedis
+		if got := c.deadlineAfter(time.Hour) > stallDeadline; got != want {
+			t.Errorf("%s has a longer deadline later: %v, want %v", client.name, got, want)
+		}
+	}
 }
