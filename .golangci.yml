@@ -48,7 +48,8 @@ linters:
       # A constant of a group is explained as "Name: what it means", which reads better in a list than a sentence does.
       - linters: [revive]
         text: "comment on exported const .* should be of the form"
-      # The line length is limited only in the non-test files of the root package, tracking and localcache.
+      # The non-test files of the root package, tracking and localcache have no long line. scripts/line-length checks
+      # the changed lines of the other packages.
       - linters: [lll]
         path-except: '^(tracking/|localcache/)?[^/]+\.go$'
       - linters: [lll]
