@@ -87,6 +87,9 @@ func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis
 			if err := ctx.Err(); err != nil {
 				return FailAll(&dial.Error{Cause: err}, len(commands))
 			}
+			if ctx.Value(outlastingKey{}) != nil { // its deadline is only for an exclusive connection
+				ctx = context.WithoutCancel(ctx)
+			}
 			return c.DoMulti(ctx, p.forSharing(commands)...)
 		}
 		defer func() { <-p.permits }()
@@ -110,7 +113,7 @@ func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis
 }
 
 // acquirePermit waits until a pipeline of n commands may take an exclusive connection. If the pipeline could use a
-// shared connection instead, acquirePermit gives up after a quarter of the time until ctx's deadline.
+// shared connection instead, acquirePermit gives up after a quarter of the time until its caller's deadline.
 func (p *pool) acquirePermit(ctx context.Context, n int) bool {
 	select {
 	case p.permits <- struct{}{}:
@@ -118,7 +121,7 @@ func (p *pool) acquirePermit(ctx context.Context, n int) bool {
 	default:
 	}
 	var share <-chan time.Time
-	if deadline, ok := ctx.Deadline(); ok && p.owner.mayShare(n) {
+	if deadline, ok := callersDeadline(ctx); ok && p.owner.mayShare(n) {
 		share = time.After(time.Until(deadline) / 4)
 	}
 	select {
@@ -128,6 +131,20 @@ func (p *pool) acquirePermit(ctx context.Context, n int) bool {
 	case <-ctx.Done():
 	}
 	return false
+}
+
+type outlastingKey struct{}
+
+// Outlasting marks the context of commands for an exclusive connection that go on after their caller's deadline.
+func Outlasting(ctx context.Context, deadline time.Time) context.Context {
+	return context.WithValue(ctx, outlastingKey{}, deadline)
+}
+
+func callersDeadline(ctx context.Context) (deadline time.Time, ok bool) {
+	if deadline, ok = ctx.Value(outlastingKey{}).(time.Time); ok {
+		return deadline, true
+	}
+	return ctx.Deadline()
 }
 
 // forSharing returns the commands without the flag that asks for an exclusive connection.
