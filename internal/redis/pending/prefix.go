@@ -101,16 +101,25 @@ func (prefix Prefix) NoteSwept(covered *topology.SlotSet) {
 	p.swept.Merge(covered.Without(&again))
 }
 
-// DeletedSingly reports whether a key under a pending prefix has already been deleted singly. The scan must then skip
-// the key. Otherwise:
+// Spares reports whether the scan must skip a key, because the prefix is no longer pending for that key. Otherwise:
 //
-//  1. Set of k first deletes k, because its prefix is pending, and then stores the new value.
-//  2. The scan of the prefix reaches k, and deletes the new value.
-func (q *Queue) DeletedSingly(key string) bool {
+//  1. Set of k first deletes k, because its prefix is pending. Or another attempt completes the prefix.
+//  2. Set stores the new value.
+//  3. This scan reaches k, and deletes the new value.
+func (prefix Prefix) Spares(key string) bool {
+	q := prefix.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	p := q.covering(key)
-	return p != nil && p.done[key]
+	return !q.covers(prefix.Name, key) || q.prefixes[prefix.Name].done[key]
+}
+
+// noteDeletedSingly records the delivery of a key under a pending prefix. The caller holds the lock.
+func (q *Queue) noteDeletedSingly(d Deletion) {
+	for _, p := range q.prefixes {
+		if p.version == d.version && len(p.done) < maxDone {
+			p.done[d.Name] = true
+		}
+	}
 }
 
 // addPrefix queues a prefix. It replaces the keys under it if mergesWithPrefix says so, except those of Forget. The
@@ -139,15 +148,21 @@ func (q *Queue) addPrefix(prefix string) {
 	}
 }
 
-// covering returns the pending prefix whose deletion includes a key, or nil. Deleting a prefix never includes
-// tombstones, locks, or the slots that it has already finished. The caller holds the lock.
+// covering returns a pending prefix whose deletion includes a key, or nil. The caller holds the lock.
 func (q *Queue) covering(key string) *pendingPrefix {
 	for prefix, p := range q.prefixes {
-		if strings.HasPrefix(key, prefix) && !q.config.Spared(key) && !p.swept.Has(tracking.Slot(key)) {
+		if q.covers(prefix, key) {
 			return p
 		}
 	}
 	return nil
+}
+
+// covers reports whether a prefix is pending, and its deletion includes a key. It never includes tombstones, locks, or
+// the slots that it has already finished. The caller holds the lock.
+func (q *Queue) covers(prefix, key string) bool {
+	p := q.prefixes[prefix]
+	return p != nil && strings.HasPrefix(key, prefix) && !q.config.Spared(key) && !p.swept.Has(tracking.Slot(key))
 }
 
 // mergesWithPrefix reports whether a pending prefix may stand in for a key. A deletion keeps its own entry unless the
