@@ -25,6 +25,8 @@ var (
 	seed   = flag.Int("seed", 0, "the first seed (default: a random one)")
 	option = flag.String("option", "", "search only the seeds with an option whose name begins with this (default: the fault's own)")
 	only   = flag.String("run", "", "a regular expression that selects faults by name")
+
+	buildOnly = flag.Bool("build", false, "only check that the simulation compiles with all faults")
 )
 
 // controlTime limits the search without a fault, which shows that the overlay alone violates nothing.
@@ -56,7 +58,7 @@ func measure() error {
 	}
 	defer os.RemoveAll(dir)
 	binary, err := build(dir)
-	if err != nil {
+	if err != nil || *buildOnly {
 		return err
 	}
 	fmt.Printf("seeds from %d\n\n%-56s %6s %7s %7s  %s\n", *seed, "fault", "runs", "time", "CPU", "violated guarantee")
