@@ -12,7 +12,11 @@ permissions:
 jobs:
   nightly:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 40
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [library, services, fleets, searches, repeats, drills, loads, toolchains, installation]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -21,4 +25,4 @@ jobs:
         with:
           go-version-file: go.mod
           cache-dependency-path: "**/go.sum"
-      - run: make nightly
+      - run: make nightly PART=${{ matrix.part }}
