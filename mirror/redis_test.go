@@ -99,16 +99,6 @@ func wantFresh(t *testing.T, m *mirror.Mirror[string], want items) {
 	})
 }
 
-// openPatiently tries again if a busy machine has delayed the start.
-func openPatiently(t *testing.T, client *nearcache.Client) (m *mirror.Mirror[string]) {
-	t.Helper()
-	Eventually(t, "the mirror starts", func() bool {
-		m, _ = mirror.New(t.Context(), client, configOf())
-		return m != nil
-	})
-	return m
-}
-
 func TestAClusterWhileSlotsMove(t *testing.T) {
 	t.Parallel()
 	c, ctx := startClustered(t, redistest.ClusterConfig{Replicas: -1}), t.Context()
@@ -122,7 +112,7 @@ func TestAClusterWhileSlotsMove(t *testing.T) {
 	from, err := c.BeginMigration(ctx, slot, to)
 	Check(t, err)
 	c.write("{tag}early", "only at the target")
-	c.Mirror = openPatiently(t, c.Client)
+	c.Mirror = open(t, c.Client)
 	c.wantFresh()
 	Check(t, c.MigrateKeys(ctx, slot, from, to))
 	c.write("{tag}1", "new")
@@ -161,7 +151,7 @@ func TestAClusterWhileSlotsMove(t *testing.T) {
 func TestAnUnknownMigrationStateEndsTheBound(t *testing.T) {
 	t.Parallel()
 	c := startClustered(t, redistest.ClusterConfig{Replicas: -1})
-	c.Mirror = openPatiently(t, c.Client)
+	c.Mirror = open(t, c.Client)
 	c.wantFresh()
 	primary := c.OwnerOf(t, "key0")
 	primary.Do(t, "ACL", "SETUSER", "default", "-cluster", "+cluster|slots", "+cluster|shards", "+cluster|myid")

@@ -56,7 +56,7 @@ func TestAScanConcernsOnlyWhatMayHaveChanged(t *testing.T) {
 			t.Fatalf("%s: %d primaries got a SCAN; want %d, or others", after, len(got), len(want))
 		}
 	}
-	c.Mirror = openPatiently(t, c.Client)
+	c.Mirror = open(t, c.Client)
 	slot, from := c.SlotOf(t, "{tag}0"), c.OwnerOf(t, "{tag}0")
 	to := c.otherThan(from)
 	wantWalked("a slot move", func() { Check(t, c.MigrateSlot(ctx, slot, to)) })
@@ -130,7 +130,7 @@ func (c watchedContext) Done() <-chan struct{} {
 func TestAListingDoesNotWaitForLaterFences(t *testing.T) {
 	t.Parallel()
 	c := startClustered(t, redistest.ClusterConfig{Replicas: -1}, steady, func(o *nearcache.Options) { o.MaxStaleness = 10 * Slow })
-	c.Mirror = openPatiently(t, c.Client)
+	c.Mirror = open(t, c.Client)
 	uncover := func(s *redistest.Server) {
 		s.Do(t, "ACL", "SETUSER", "default", "-scan")
 		s.Do(t, "FLUSHALL")

@@ -23,7 +23,7 @@ import (
 func TestAClusterFailover(t *testing.T) {
 	t.Parallel()
 	c := startClustered(t, redistest.ClusterConfig{})
-	c.Mirror = openPatiently(t, c.Client)
+	c.Mirror = open(t, c.Client)
 	primary := c.OwnerOf(t, "key0")
 	replica, err := c.ReplicaOf(t.Context(), primary)
 	Check(t, err)
@@ -45,7 +45,7 @@ func TestASentinelFailover(t *testing.T) {
 	options := OptionsAt("")
 	options.Redis.InitAddress, options.Redis.Sentinel.MasterSet = group.Addresses(), redistest.SentinelMaster
 	Impatient(&options)
-	m := openPatiently(t, Open(t, options))
+	m := open(t, Open(t, options))
 	old := group.Servers[0]
 	Check(t, group.Failover(t.Context()))
 	Check(t, group.AwaitPrimaryOtherThan(t.Context(), old))
@@ -59,7 +59,7 @@ func TestReplicas(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			n := startWith(t, 1, nil)
-			m := openPatiently(t, n.Client)
+			m := open(t, n.Client)
 			n.Write(t, "k", "old")
 			wantFresh(t, m, items{"k": "old"})
 			n.Replicas[0].Kill()

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -78,15 +80,22 @@ func Open(t testing.TB, options nearcache.Options) *nearcache.Client {
 	return client
 }
 
-// openPatiently tries again if the link, a data connection or the probe has had no answer in time, as happens on a busy machine.
+// openPatiently tries again while a busy machine explains the failure.
 func openPatiently(ctx context.Context, options nearcache.Options) (*nearcache.Client, error) {
 	for {
 		client, err := nearcache.Open(ctx, options)
-		late := errors.Is(err, tracking.ErrLinkDown) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
-		if !late || ctx.Err() != nil {
+		if !busyMachineExplains(err, options) || ctx.Err() != nil {
 			return client, err
 		}
 	}
+}
+
+// busyMachineExplains reports whether a real server has not answered within a RemoteTimeout that is below Slow.
+func busyMachineExplains(err error, options nearcache.Options) bool {
+	isReal := !slices.ContainsFunc(options.Redis.InitAddress, isVirtualAddress)
+	linkIsSilent := errors.Is(err, tracking.ErrLinkDown) && strings.Contains(err.Error(), "no reply within")
+	timedOut := linkIsSilent || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
+	return isReal && timedOut && options.RemoteTimeout < Slow
 }
 
 // CloseNode closes a node, and fails the test if that returns an error.
