@@ -24,6 +24,7 @@ type Server struct {
 	started       time.Time
 	restored      int // the keys with which the process has started
 	replication   replication
+	cluster       *cluster // nil outside a cluster
 	keys          map[place]*item
 	slots         []*item        // all items; the cursor of SCAN is an index into it
 	mostKeys      int            // the peak of len(keys) since the last shrinkIndexes
@@ -46,6 +47,7 @@ type Server struct {
 	changes       int
 	evicted       int
 	full          bool
+	readOnly      bool
 	loading       bool
 	instant       bool
 	closed        bool
@@ -83,6 +85,13 @@ func (s *Server) SetFull(full bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.full = full
+}
+
+// SetReadOnly makes the server refuse writes and scripts with READONLY, like a replica. See also SetDemoted.
+func (s *Server) SetReadOnly(readOnly bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.readOnly = readOnly
 }
 
 // Evict removes a key of database 0 and counts an eviction, as if Redis had reached maxmemory.
