@@ -70,7 +70,7 @@ func (h *history) missed(r *read, mustSee func(*write) bool) (missed *write) {
 	writes := h.items[r.item].writes
 	for _, origin := range h.origins(r) {
 		i := slices.IndexFunc(writes, func(w *write) bool {
-			if w.changed == never || !origin.settled.before(w.changed) {
+			if w.changed == never || !origin.settled.before(w.changed) && !h.keepsOrder(origin, w, r) {
 				return false
 			}
 			w = h.afterLosses(r, w)
@@ -82,6 +82,24 @@ func (h *history) missed(r *read, mustSee func(*write) bool) (missed *write) {
 		missed = writes[i]
 	}
 	return missed
+}
+
+// keepsOrder reports whether a read may rely on the order of two writes of one node, although the first has failed.
+// With a source, the commits have the order.
+//
+// A freeze of ConnWriteTimeout may make the node close a connection, which still delivers afterwards. No client can
+// order that.
+func (h *history) keepsOrder(first, second *write, r *read) bool {
+	byAnotherProgram := slices.Contains([]action{writeDirectly, garble, flushRedis}, second.do)
+	follows := second.node == first.node && first.ended.before(second.began) && second.acked.before(r.began)
+	if h.sourced() || byAnotherProgram || !follows {
+		return false
+	}
+	connWriteTimeout := 2 * h.options.RemoteTimeout
+	return !slices.ContainsFunc(h.events, func(e *event) bool {
+		mayClose := (e.do == freeze || e.do == freezeData) && e.node == first.node && e.took() >= connWriteTimeout
+		return mayClose && e.overlaps(second.began.at, second.acked.at)
+	})
 }
 
 func overwrittenBy(w *write) string {

@@ -133,7 +133,8 @@ type answer struct {
 	told    bool // the call would have said so
 }
 
-// A write is a change of an item. One write overwrites another only if it began after the other had settled, so the checker never guesses an order.
+// A write is a change of an item. One write overwrites another only if it began after the other had settled, or if
+// their node must keep their order: see keepsOrder. So the checker never guesses an order.
 type write struct {
 	*call   // for the initial state, a call that ended before the run
 	item    item
