@@ -51,10 +51,18 @@ func (c *campaign) run(t *testing.T, seed int) (h *history) {
 	// With GODEBUG=tracebacklabels=1, a dump of the stacks has the seed beside each goroutine.
 	pprof.Do(t.Context(), pprof.Labels("seed", strconv.Itoa(seed)), func(context.Context) { h = run(t, s) })
 	expected, unexpected := judge(s, h)
-	for _, v := range c.count(seed, expected, unexpected) {
+	if hasWorkload(seed) && *only == "" {
+		unexpected = append(unexpected, c.judgeWorkload(t, seed)...)
+	}
+	c.note(t, seed, expected, unexpected)
+	return h
+}
+
+// note counts the result of a seed, and logs the checks that it has failed.
+func (c *campaign) note(t *testing.T, seed int, expected []string, findings []finding) {
+	for _, v := range c.count(seed, expected, findings) {
 		t.Logf("seed %d fails %q (%s)", seed, v.guarantee, v.class)
 	}
-	return h
 }
 
 // count adds the result of one run, whose findings are in the order of the checks. It returns the violations to log.
@@ -149,9 +157,11 @@ func (c *campaign) report(t *testing.T) {
 		if v.fails {
 			t.Errorf("seed %d (%s): %v", v.seed, v.finding.violation.class, v.finding.violation)
 		}
-		if *shrinks {
+		switch {
+		case v.finding.history == nil: // the violation of a workload has its own trace
+		case *shrinks:
 			t.Logf("seed %d, shrunk: %v", v.seed, c.shrink(t, v.seed, v.finding))
-		} else {
+		default:
 			t.Logf("seed %d, not shrunk: %v", v.seed, v.finding)
 		}
 	}

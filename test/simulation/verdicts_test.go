@@ -95,7 +95,7 @@ func TestTheReadmeListsEachCheckInItsClass(t *testing.T) {
 			listed[name] = class(row[1])
 		}
 	}
-	for _, g := range guarantees {
+	for _, g := range slices.Concat(guarantees, []guarantee{writeOrder}) {
 		if g.class == "" || listed[g.name] != g.class {
 			t.Errorf("the check %q has the class %q, and README.md lists it under %q", g.name, g.class, listed[g.name])
 		}

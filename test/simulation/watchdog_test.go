@@ -11,11 +11,11 @@ import (
 
 // watch calls hung with a report, unless the returned timer is stopped within the limit. Call it outside a bubble,
 // because a busy loop stops the virtual clock.
-func (c *campaign) watch(seed int, s scenario, limit time.Duration, hung func(report string)) *time.Timer {
+func (c *campaign) watch(seed int, input fmt.Stringer, limit time.Duration, hung func(report string)) *time.Timer {
 	return time.AfterFunc(limit, func() {
 		var report strings.Builder
 		_ = pprof.Lookup("goroutine").WriteTo(&report, 2) // a strings.Builder never fails
-		fmt.Fprintf(&report, "\n%s\n\n%v\n\n", c.table(), s)
+		fmt.Fprintf(&report, "\n%s\n\n%v\n\n", c.table(), input)
 		fmt.Fprintf(&report, "seed %d has not ended in %v. Look above for a goroutine of a bubble that is not durable.\n",
 			seed, limit)
 		fmt.Fprintf(&report, "To run it again: make simulate SEED=%d\n", seed)
