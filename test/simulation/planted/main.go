@@ -92,6 +92,7 @@ func measure() error {
 
 // featureOptions are the options of the simulation that turn on a feature.
 var featureOptions = []string{
+	"write order",
 	"RequireKeyTracking", "RequireBus", "FailSafe", "Tagged", "SourceLag", "ServeStale", "derived", "mirror", "session",
 	"nested loader", "transaction", "NoMarkers", "failover", "LoadPerCall", "DetachedRefresh", "own loaders", "rollout",
 }
