@@ -224,6 +224,26 @@ func TestPendingDeletionRemovesAnEarlierLateValue(t *testing.T) {
 	}
 }
 
+// The deletion of a tagged item is pending under the item's name, and stays so until the late value has arrived.
+func TestTaggedDeletionBehindALateValueRemovesNoLaterValue(t *testing.T) {
+	t.Parallel()
+	for _, later := range orderedValues {
+		RunVirtual(t, later.name, func(t *testing.T) {
+			o := startOrdered(t, true, false)
+			o.timeOut(t, orderedValues[0], 100*time.Millisecond, overdue/2)
+			ended, cancel := context.WithCancel(t.Context())
+			cancel()
+			if err := o.cache.Delete(ended, orderedKey); !errors.Is(err, nearcache.ErrPending) {
+				t.Fatalf("got %v, want ErrPending", err)
+			}
+			o.insist(t, later)
+			if got := o.settled(t); got != ownValue {
+				t.Errorf("the item is %.20q, want %.20q", got, ownValue)
+			}
+		})
+	}
+}
+
 func TestDropInWriteWaitsForATimedOutInvalidation(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		server := StartMemory(t)
