@@ -64,22 +64,20 @@ func TestStrayOfACacheWithoutALoaderErasesNoLaterWrite(t *testing.T) {
 	}
 }
 
-// The loader gives only a default, so the repeat would lose the cart.
-func TestSetSupersedesAnEarlierStray(t *testing.T) {
+// Another request stores the old row between the Set and the commit.
+func TestStrayIsRepeatedDespiteALaterSet(t *testing.T) {
 	for name, isTagged := range map[string]bool{"Cache": false, "Tagged": true} {
 		RunVirtual(t, name, func(t *testing.T) {
 			outer := t.Context()
-			carts := openScoped(t, Open(t, OptionsFor(StartRedis(t))), isTagged, stringConfig{Load: Always("empty")})
+			rows := openScoped(t, Open(t, OptionsFor(StartRedis(t))), isTagged, stringConfig{Load: Always("committed")})
 			new(table).commit(t, func(context.Context) error {
-				Check(t, carts.DeleteMany(outer, []string{"7/set", "7/deleted again"}))
-				Check(t, carts.SetMany(outer, map[string]string{"7/set": "a book", "7/deleted again": "a book"}))
-				Check(t, carts.Delete(outer, "7/deleted again"))
+				Check(t, rows.Delete(outer, lateKey))
+				Check(t, rows.Set(outer, lateKey, "committed"))
 				done := make(chan error)
-				go func() { done <- carts.Set(outer, "7/deleted again", "another request's old row") }()
+				go func() { done <- rows.Set(outer, lateKey, "old") }()
 				return <-done
 			})
-			wantRow(outer, t, carts, "7/set", "a book")
-			wantRow(outer, t, carts, "7/deleted again", "empty")
+			wantRow(outer, t, rows, lateKey, "committed")
 		})
 	}
 }
