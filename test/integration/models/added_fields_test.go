@@ -78,8 +78,9 @@ func TestEachReleaseLoadsItsOwnFieldsOnce(t *testing.T) {
 
 func TestAddedFieldLosesNoOnlyCopy(t *testing.T) {
 	forEachRollout(t, func(t *testing.T, r *rollout) {
-		first, second := release(t, r, &firstProfile{}), release(t, r, &secondProfile{})
-		Get(t, first, "1")
+		first, second := release[firstProfile](t, r, nil), release[secondProfile](t, r, nil)
+		Check(t, errorOf(first.GetFunc(t.Context(), "1", guest[firstProfile])))
+		Check(t, errorOf(second.GetFunc(t.Context(), "another", guest[secondProfile])))
 		for range 2 {
 			Check(t, errorOf(first.Update(t.Context(), "1", func(p firstProfile, _ bool) (firstProfile, error) {
 				return firstProfile{p.Name + "a"}, nil
@@ -88,7 +89,45 @@ func TestAddedFieldLosesNoOnlyCopy(t *testing.T) {
 				return secondProfile{Name: p.Name + "b"}, nil
 			})))
 		}
-		Want(t, second, "1", secondProfile{Name: "abab"})
+		if got, err := second.GetFunc(t.Context(), "1", guest[secondProfile]); got.Name != "abab" {
+			t.Errorf("got %+v, %v", got, err)
+		}
+	})
+}
+
+// guest supplies the default of an item that only Redis holds.
+func guest[V any](context.Context, string) (empty V, _ error) { return empty, nil }
+
+func TestWrittenCopyGetsTheAddedField(t *testing.T) {
+	forEachRollout(t, func(t *testing.T, r *rollout) {
+		row, ctx := firstProfile{"Ada"}, t.Context()
+		first, second := release(t, r, &row), release(t, r, &secondProfile{"Ada", true})
+		Check(t, first.Set(ctx, "Set", row))
+		Check(t, first.SetMany(ctx, map[string]firstProfile{"SetMany": row}))
+		Check(t, errorOf(first.Update(ctx, "Update", unchanged)))
+		r.loads.Store(0)
+		for _, key := range []string{"Set", "SetMany", "Update"} {
+			Want(t, second, key, secondProfile{"Ada", true})
+			Want(t, first, key, row)
+			Want(t, release[thirdProfile](t, r, nil), key, thirdProfile{Name: "Ada"})
+		}
+		if r.loads.Load() != 3 {
+			t.Errorf("three items made %d loads, want only those of the new release", r.loads.Load())
+		}
+	})
+}
+
+func TestOtherReleaseDropsTheRowFromBeforeACommit(t *testing.T) {
+	forEachRollout(t, func(t *testing.T, r *rollout) {
+		row := firstProfile{"Ada"}
+		reader, writer := release(t, r, &row), release(t, r, new(secondProfile))
+		Check(t, errorOf(nearcache.DeferInvalidations(t.Context(), func(ctx context.Context) error {
+			Check(t, writer.Set(ctx, "1", secondProfile{Name: "Grace"}))
+			Want(t, reader, "1", firstProfile{"Ada"})
+			row.Name = "Grace"
+			return nil
+		})))
+		Want(t, reader, "1", firstProfile{"Grace"}, nearcache.Fresh())
 	})
 }
 

@@ -95,26 +95,53 @@ func TestCrashBringsNoTaggedItemBack(t *testing.T) {
 		s := newCrashSite(t)
 		items := NewTagged(t, s.client(), nearcache.Config[string]{Load: s.load})
 		WantTagged(t, items, "a/loaded", "old")
-		Check(t, items.Set(t.Context(), "a/written", "only copy"))
+		Check(t, items.Set(t.Context(), "a/written", "old"))
 		s.crash()
 		WantTagged(t, items, "a/loaded", "new")
-		WantTagged(t, items, "a/written", "only copy")
+		WantTagged(t, items, "a/written", "new")
 	})
+}
+
+// writeInThreeWays calls Set, SetMany and Update, and returns their keys.
+func writeInThreeWays(t *testing.T, cache *nearcache.Cache[string], value string) []string {
+	Check(t, cache.Set(t.Context(), "Set", value))
+	Check(t, cache.SetMany(t.Context(), map[string]string{"SetMany": value}))
+	_, err := cache.Update(t.Context(), "Update", func(string, bool) (string, error) { return value, nil })
+	Check(t, err)
+	return []string{"Set", "SetMany", "Update"}
+}
+
+func TestCrashBringsNoWrittenCopyBack(t *testing.T) {
+	for name, codec := range map[string]nearcache.Codec[string]{"JSON": {}, "another codec": nearcache.String()} {
+		RunVirtual(t, name, func(t *testing.T) {
+			s := newCrashSite(t)
+			rows := s.open(nearcache.Config[string]{Load: s.load, Codec: codec})
+			keys := writeInThreeWays(t, rows, "old")
+			Check(t, s.open(nearcache.Config[string]{LoadPerCall: true, Codec: codec}).Set(t.Context(), "job", "old"))
+			s.crash()
+			for _, key := range append(keys, "job") {
+				Want(t, rows, key, "new")
+			}
+		})
+	}
 }
 
 func TestRestartLosesNoOnlyCopy(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		s := newCrashSite(t)
-		carts := s.open(nearcache.Config[string]{Load: s.load})
-		Check(t, carts.Set(t.Context(), "set", "only copy"))
-		Want(t, carts, "updated", "old")
-		_, err := carts.Update(t.Context(), "updated", func(string, bool) (string, error) { return "only copy", nil })
+		carts := s.open(nearcache.Config[string]{})
+		_, err := carts.GetFunc(t.Context(), "Update", s.load)
 		Check(t, err)
+		keys := writeInThreeWays(t, carts, "only copy")
 		s.Do(t, "SET", Prefix+"foreign", `"only copy"`+"\n")
-		Want(t, carts, "loaded", "old")
+		rows := s.open(nearcache.Config[string]{Load: s.load})
+		Want(t, rows, "loaded", "old")
 		s.crash()
-		for _, key := range []string{"set", "updated", "foreign"} {
-			Want(t, carts, key, "only copy")
+		for _, key := range append(keys, "foreign") {
+			if got, err := carts.GetFunc(t.Context(), key, s.load); got != "only copy" {
+				t.Errorf("%s is %q, %v", key, got, err)
+			}
+			Want(t, rows, key, "only copy") // a loader trusts a value without a stamp
 		}
 		Want(t, s.open(nearcache.Config[string]{}), "loaded", "old") // this cache could not load it
 	})

@@ -146,7 +146,7 @@ func TestWhichServersAreTrusted(t *testing.T) {
 			client := Open(t, OptionsFor(server))
 			before := StringCache(t, client, Always("loaded"))
 			Want(t, before, "row", "loaded")
-			Check(t, before.Set(t.Context(), "cart", "written"))
+			Check(t, StringCache(t, Open(t, OptionsFor(server)), nil).Set(t.Context(), "cart", "written"))
 			CloseNode(t, client)
 			server.Do(t, "SAVE")
 			awaitNextSecond(t, server)

@@ -37,7 +37,7 @@ func withLateValue(
 ) (*Memory, *nearcache.Cache[string]) {
 	server, late := StartMemory(t), strings.Repeat("late", 64<<10)
 	server.Observe(func(command []string) {
-		if slices.Contains(command, late) {
+		if slices.ContainsFunc(command, func(word string) bool { return strings.Contains(word, late) }) {
 			time.Sleep(delay)
 		}
 	})
