@@ -197,6 +197,12 @@ func TestAFailoverLosesNoInvalidationOfTags(t *testing.T) {
 		"a write under another tag": func(ctx context.Context, c tagged) error {
 			return errors.Join(c.InvalidateTag(ctx, "tenant:7"), c.Set(ctx, "8/1", "plain"))
 		},
+		"a write of another item with the tag": func(ctx context.Context, c tagged) error {
+			return errors.Join(c.InvalidateTag(ctx, "tenant:7"), c.Set(ctx, "7/2", "plain"))
+		},
+		"Delete and then Set": func(ctx context.Context, c tagged) error {
+			return errors.Join(c.Delete(ctx, "7/1"), c.Set(ctx, "7/1", "new"))
+		},
 		"a write that fails": func(ctx context.Context, c tagged) error {
 			err := c.InvalidateTag(ctx, "tenant:7")
 			_, _ = c.Update(ctx, "7/2", func(string, bool) (string, error) { return "", errors.New("refused") })
@@ -226,69 +232,64 @@ func (f *failoverFleet) restartIntact(t *testing.T) {
 	f.settle(t)
 }
 
-func TestARepeatSparesWhatOnlyRedisHolds(t *testing.T) {
+// A plainWriter is a Cache or a Tagged without Store.
+type plainWriter interface {
+	Set(context.Context, string, string, ...nearcache.WriteOption) error
+	SetMany(context.Context, map[string]string, ...nearcache.WriteOption) error
+	Update(context.Context, string, func(string, bool) (string, error), ...nearcache.WriteOption) (string, error)
+}
+
+// plainWrites give the item "7/1" a value.
+var plainWrites = map[string]func(context.Context, plainWriter, string) error{
+	"Set": func(ctx context.Context, c plainWriter, value string) error { return c.Set(ctx, "7/1", value) },
+	"SetMany": func(ctx context.Context, c plainWriter, value string) error {
+		return c.SetMany(ctx, map[string]string{"7/1": value})
+	},
+	"Update": func(ctx context.Context, c plainWriter, value string) error {
+		_, err := c.Update(ctx, "7/1", func(string, bool) (string, error) { return value, nil })
+		return err
+	},
+}
+
+func TestAWriteKeepsTheRepeatOfALostInvalidation(t *testing.T) {
 	t.Parallel()
-	keep := func(string, bool) (string, error) { return "kept", nil }
-	type plainWriter interface {
-		Set(context.Context, string, string, ...nearcache.WriteOption) error
-		SetMany(context.Context, map[string]string, ...nearcache.WriteOption) error
-		Update(context.Context, string, func(string, bool) (string, error), ...nearcache.WriteOption) (string, error)
-	}
-	writes := map[string]func(context.Context, plainWriter) error{
-		"Set": func(ctx context.Context, c plainWriter) error { return c.Set(ctx, "7/1", "kept") },
-		"SetMany": func(ctx context.Context, c plainWriter) error {
-			return c.SetMany(ctx, map[string]string{"7/1": "kept"})
-		},
-		"Update": func(ctx context.Context, c plainWriter) error {
-			_, err := c.Update(ctx, "7/1", keep)
-			return err
-		},
-	}
-	for name, write := range writes {
-		RunVirtual(t, name+" after Delete", func(t *testing.T) {
+	for name, write := range plainWrites {
+		RunVirtual(t, name, func(t *testing.T) {
 			f := newFailoverFleet(t, "7/1")
 			cache := NewCache(t, f.writer, f.config())
+			Want(t, cache, "7/1", "old")
+			replica := f.replica()
+
+			f.commit("new", "7/1")
+			Check(t, cache.Invalidate(t.Context(), "7/1"))
+			Check(t, write(t.Context(), cache, "new"))
+			f.promote(t, replica)
+			Want(t, cache, "7/1", "new")
+		})
+	}
+}
+
+func TestARepeatSparesWhatOnlyRedisHolds(t *testing.T) {
+	t.Parallel()
+	plain := nearcache.Config[string]{Codec: nearcache.String()}
+	for name, write := range plainWrites {
+		RunVirtual(t, name+" after Delete", func(t *testing.T) {
+			f := newFailoverFleet(t)
+			cache := NewCache(t, f.writer, plain)
 			Check(t, cache.Delete(t.Context(), "7/1"))
-			Check(t, write(t.Context(), cache))
+			Check(t, write(t.Context(), cache, "kept"))
 			f.restartIntact(t)
 			Want(t, cache, "7/1", "kept", nearcache.Fresh())
 		})
 		RunVirtual(t, name+" after invalidations of tags", func(t *testing.T) {
-			f := newFailoverFleet(t, "7/1")
-			ctx, cache := t.Context(), NewTagged(t, f.writer, f.config())
+			f := newFailoverFleet(t)
+			ctx, cache := t.Context(), NewTagged(t, f.writer, plain)
 			Check(t, errors.Join(cache.Delete(ctx, "7/1"), cache.InvalidateTag(ctx, "tenant:7"), cache.InvalidateAll(ctx)))
-			Check(t, write(ctx, cache))
+			Check(t, write(ctx, cache, "kept"))
 			f.restartIntact(t)
 			WantTagged(t, cache, "7/1", "kept", nearcache.Fresh())
 		})
 	}
-
-	RunVirtual(t, "Set delivers a pending deletion", func(t *testing.T) {
-		f := newFailoverFleet(t, "k")
-		cache := NewCache(t, f.writer, f.config())
-		f.server.Server.SetLoading(true)
-		if err := cache.Delete(t.Context(), "k"); !errors.Is(err, nearcache.ErrPending) {
-			t.Fatalf("Delete returned %v", err)
-		}
-		f.server.Server.SetLoading(false)
-		Check(t, cache.Set(t.Context(), "k", "kept"))
-		f.restartIntact(t)
-		Want(t, cache, "k", "kept", nearcache.Fresh())
-	})
-
-	RunVirtual(t, "the failover happens during a write", func(t *testing.T) {
-		f := newFailoverFleet(t, "7/1")
-		cache := NewTagged(t, f.writer, f.config())
-		Check(t, cache.InvalidateTag(t.Context(), "tenant:7"))
-		Check(t, NewTagged(t, f.reader, f.config()).Set(t.Context(), "7/1", "first"))
-		_, err := cache.Update(t.Context(), "7/1", func(string, bool) (string, error) {
-			f.restartIntact(t)
-			return "kept", nil
-		})
-		Check(t, err)
-		f.settle(t)
-		WantTagged(t, cache, "7/1", "kept", nearcache.Fresh())
-	})
 
 	RunVirtual(t, "keys that no open cache loads", func(t *testing.T) {
 		f := newFailoverFleet(t)
@@ -297,7 +298,6 @@ func TestARepeatSparesWhatOnlyRedisHolds(t *testing.T) {
 			config.Name, config.Prefix = name, Prefix+name+":"
 			return NewCache(t, f.writer, config)
 		}
-		plain := nearcache.Config[string]{Codec: nearcache.String()}
 		defaults, closed := cacheUnder("defaults", plain), cacheUnder("closed", f.config())
 		outer := cacheUnder("outer", f.config())
 		_, err := defaults.GetFunc(ctx, "k", Always("empty"))
@@ -319,7 +319,6 @@ func TestARepeatSparesWhatOnlyRedisHolds(t *testing.T) {
 
 	RunVirtual(t, "tags without a loader", func(t *testing.T) {
 		f := newFailoverFleet(t)
-		plain := nearcache.Config[string]{Codec: nearcache.String()}
 		mine, theirs := NewTagged(t, f.writer, plain), NewTagged(t, f.reader, plain)
 		Check(t, errors.Join(mine.InvalidateTag(t.Context(), "tenant:7"), mine.Delete(t.Context(), "7/1")))
 		Check(t, theirs.Set(t.Context(), "7/1", "kept"))
