@@ -72,6 +72,28 @@ func TestChangedValueIsNoOnlyCopy(t *testing.T) {
 	})
 }
 
+func TestChangedCopyLeavesNoOldRow(t *testing.T) {
+	type cache = *nearcache.Cache[document]
+	for name, write := range map[string]func(context.Context, cache) error{
+		"Set":     func(ctx context.Context, c cache) error { return c.Set(ctx, "1", latin1) },
+		"SetMany": func(ctx context.Context, c cache) error { return c.SetMany(ctx, map[string]document{"1": latin1}) },
+		"Update": func(ctx context.Context, c cache) error {
+			return errorOf(c.Update(ctx, "1", func(document, bool) (document, error) { return latin1, nil }))
+		},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			source := &table[document]{row: document{"first"}}
+			config := source.config()
+			config.Store = nil
+			documents := newCache(t, config)
+			Want(t, documents, "1", source.row)
+			source.row = latin1
+			Check(t, write(t.Context(), documents))
+			Want(t, documents, "1", latin1)
+		})
+	}
+}
+
 func TestStoreSavesAChangedValue(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		source := &table[document]{row: document{"first"}}
