@@ -3,9 +3,11 @@ package models_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
@@ -181,4 +183,31 @@ func TestReleasesThatDifferByAPointerLoadOnce(t *testing.T) {
 			t.Errorf("three releases made %d loads", r.loads.Load())
 		}
 	})
+}
+
+// The second type finds no row, as a release does that hides rows by its new field.
+func TestNotFoundResultLeavesAnotherTypesValue(t *testing.T) {
+	forEachRollout(t, testNotFoundBeside[secondProfile])
+	RunVirtual(t, "a type without fields", func(t *testing.T) {
+		testNotFoundBeside[[]int](t, &rollout{server: StartMemory(t)})
+	})
+}
+
+func testNotFoundBeside[V any](t *testing.T, r *rollout) {
+	first := release(t, r, &firstProfile{"Ada"})
+	for _, negativeTTL := range []time.Duration{0, time.Minute} {
+		hiding := NewCache(t, Open(t, OptionsFor(r.server)), nearcache.Config[V]{
+			Version: r.version, NegativeTTL: negativeTTL,
+			Load: func(context.Context, string) (none V, _ error) { return none, nearcache.ErrNotFound },
+		})
+		for range 3 {
+			Want(t, first, "1", firstProfile{"Ada"}, nearcache.BypassL1)
+			if got, err := hiding.Get(t.Context(), "1"); !errors.Is(err, nearcache.ErrNotFound) {
+				t.Errorf("the second type got %v, %v", got, err)
+			}
+		}
+	}
+	if r.loads.Load() != 1 {
+		t.Errorf("the unchanged row was loaded %d times", r.loads.Load())
+	}
 }
