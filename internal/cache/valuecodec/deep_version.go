@@ -36,6 +36,12 @@ func isWrapper(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct && strings.HasSuffix(t.Name(), "]") && isOpaque(t)
 }
 
+// holdsTypeArgument reports whether a field of a wrapper holds its type argument, which the methods leave to JSON.
+func holdsTypeArgument(wrapper reflect.Type, f reflect.StructField) bool {
+	inner := elementOf(f.Type)
+	return strings.Contains(wrapper.Name(), inner.PkgPath()+"."+inner.Name())
+}
+
 // oneofMembers returns the types that the oneofs of a generated message can hold. It leaves out protobuf's own types,
 // such as Struct, which never change. It relies on a field of protoimpl.MessageInfo that all generated code sets.
 func oneofMembers(t reflect.Type) (members []reflect.Type) {
