@@ -122,6 +122,10 @@ var guarantees = []guarantee{
 	{name: "a restart brings no loaded value back", class: wrongAnswer, ofRead: checkRestored},
 	{name: "no value lacks a field", class: wrongAnswer, ofWhole: checkFields},
 
+	// copies.go
+	{name: "a restart brings no written copy back", class: wrongAnswer, ofWhole: checkWrittenCopies},
+	{name: "no only copy is lost", class: wrongAnswer, ofWhole: checkCarts},
+
 	// counter.go
 	{name: "no increment is lost", class: wrongAnswer, ofWhole: checkCounter},
 

@@ -176,6 +176,11 @@ var mutants = map[string]mutant{
 	"no value lacks a field": {
 		repeated(0, "rollout"), func(h *history, _ []*read) { h.incomplete = append(h.incomplete, h.end) },
 	},
+	"a restart brings no written copy back": {
+		losing(restartRedis, step{do: invalidate}, 0),
+		func(h *history, _ []*read) { h.oldCopies = []restoredCopy{{"Set", h.losses[0], h.end}} },
+	},
+	"no only copy is lost": {repeated(0, "rollout"), func(h *history, _ []*read) { h.lostCarts = writtenKeys }},
 	"no increment is lost": {
 		scenario{options: []string{"Store and Remove"}, steps: []step{{do: invalidate}}},
 		func(h *history, _ []*read) { h.increments[1].value-- },

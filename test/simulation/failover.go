@@ -45,6 +45,9 @@ func (w *world) loseWrites(s step) {
 	replace(kept)
 	_, _ = w.redisServer.Do("DEL", oversizedKey) // otherwise a lost deletion would make overfillMirror last forever
 	w.record(func(now moment) { l.ended = now })
+	if l.restart {
+		w.readAfterRestart(l)
+	}
 	time.Sleep(s.down)
 	for i, n := range w.fleet {
 		n.route.Refuse(memory.None)
@@ -126,13 +129,18 @@ type onlyCopies struct {
 	clients []*nearcache.Client
 }
 
+// openSideClient opens a client beside the fleet, on a route without faults.
+func (w *world) openSideClient(prefix string) (*nearcache.Client, error) {
+	return nearcache.Open(w.ctx, nearcache.Options{
+		Redis: smallOption(w.redisServer.NewRoute()), Prefixes: []string{prefix}, Tracking: nearcache.Degrade,
+		MaxBytes: w.options.MaxBytes, MaxStaleness: 10 * time.Second, Logger: w.options.Logger,
+	})
+}
+
 func (w *world) plantOnlyCopies() error {
 	const prefix = "only:"
 	for range 2 {
-		client, err := nearcache.Open(w.ctx, nearcache.Options{
-			Redis: smallOption(w.redisServer.NewRoute()), Prefixes: []string{prefix}, Tracking: nearcache.Degrade,
-			MaxBytes: w.options.MaxBytes, MaxStaleness: 10 * time.Second, Logger: w.options.Logger,
-		})
+		client, err := w.openSideClient(prefix)
 		if err != nil {
 			return err
 		}
@@ -155,8 +163,12 @@ func (w *world) auditOnlyCopies() {
 
 // checkOnlyCopies excuses only FLUSHALL. The values are older than every loss.
 func checkOnlyCopies(h *history) string {
-	if slices.ContainsFunc(h.calls, func(c *call) bool { return c.do == flushRedis }) {
+	if h.flushesRedis() {
 		return ""
 	}
 	return strings.Join(h.destroyed, "; ")
+}
+
+func (h *history) flushesRedis() bool {
+	return slices.ContainsFunc(h.calls, func(c *call) bool { return c.do == flushRedis })
 }

@@ -48,6 +48,8 @@ type history struct {
 	harmed        []bystander // at the end
 	destroyed     []string    // the only copies that are gone at the end
 	incomplete    []moment    // when the new release of a rollout has missed its field
+	oldCopies     []restoredCopy
+	lostCarts     []string // at the end
 }
 
 // of returns the history with the settings of one cache.

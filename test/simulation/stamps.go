@@ -18,17 +18,12 @@ import (
 
 // checkRestored is checkStaleness for a value that was loaded before a restart, without the excuse of a lost write.
 func checkRestored(h *history, r *read) string {
-	l, losses := h.loadOf(r), slices.DeleteFunc(slices.Clone(h.losses), func(l *loss) bool { return r.ended.before(l.ended) })
+	l, losses := h.loadOf(r), h.lossesBefore(r.ended)
 	if l == nil || len(losses) == 0 || h.config.NoMarkers {
 		return ""
 	}
-	last, previousStart := losses[len(losses)-1], time.Duration(0)
-	if len(losses) > 1 {
-		previousStart = losses[len(losses)-2].ended.at
-	}
-	isSeen := last.restart && h.start.Add(last.ended.at).Unix() > h.start.Add(previousStart).Unix()
 	isFetched := l.ended.at+h.margin() < r.began.at // a running load answers its own readers
-	if !isSeen || !l.began.before(last.ended) || !isFetched {
+	if !h.endsWithSeenRestart(losses) || !l.began.before(losses[len(losses)-1].ended) || !isFetched {
 		return ""
 	}
 	if h.tagged && h.mayBeKept(r) { // a tag's invalidation leaves the item in L1, where no stamp is checked
@@ -39,8 +34,21 @@ func checkRestored(h *history, r *read) string {
 	return checkStaleness(&lossless, r)
 }
 
+func (h *history) lossesBefore(m moment) []*loss {
+	return slices.DeleteFunc(slices.Clone(h.losses), func(l *loss) bool { return m.before(l.ended) })
+}
+
+// endsWithSeenRestart reports whether the last of some losses is a restart in a later second than the previous start.
+func (h *history) endsWithSeenRestart(losses []*loss) bool {
+	last, previousStart := losses[len(losses)-1], time.Duration(0)
+	if len(losses) > 1 {
+		previousStart = losses[len(losses)-2].ended.at
+	}
+	return last.restart && h.start.Add(last.ended.at).Unix() > h.start.Add(previousStart).Unix()
+}
+
 // With the option "rollout", two releases share a cache. Each read step also reads its key on both, and each write step
-// invalidates it. The releases have their own clients, on routes without faults.
+// invalidates or writes it. The releases have their own clients, on routes without faults.
 type rollout struct {
 	clients []*nearcache.Client
 	old     *nearcache.Cache[oldProfile]
@@ -68,10 +76,7 @@ func (w *world) openRollout() (err error) {
 
 func openRelease[V any](w *world, row V) (*nearcache.Cache[V], error) {
 	const prefix = "profile:"
-	client, err := nearcache.Open(w.ctx, nearcache.Options{
-		Redis: smallOption(w.redisServer.NewRoute()), Prefixes: []string{prefix}, Tracking: nearcache.Degrade,
-		MaxBytes: w.options.MaxBytes, MaxStaleness: 10 * time.Second, Logger: w.options.Logger,
-	})
+	client, err := w.openSideClient(prefix)
 	if err != nil {
 		return nil, err
 	}
@@ -98,11 +103,13 @@ func (w *world) startRollout(s step) {
 	}
 	key := strconv.Itoa(s.key)
 	w.startCaller(func() {
-		switch {
+		switch way := (s.node + s.key) % (len(writtenKeys) + 1); {
 		case !slices.Contains(writeActions, s.do):
 			_, _ = w.rollout.old.Get(w.ctx, key)
 		case w.writeThrough:
 			_ = w.rollout.old.Set(w.ctx, key, oldProfile{"Ada"})
+		case way < len(writtenKeys):
+			_ = writeAs(w.ctx, w.rollout.old, writtenKeys[way], key, oldProfile{"Ada"})
 		default:
 			_ = w.rollout.old.Invalidate(w.ctx, key)
 		}

@@ -42,6 +42,7 @@ type stage struct {
 	user           user
 	copies         onlyCopies
 	rollout        rollout
+	jobTable       jobTable
 	losing         atomic.Bool // a loss of writes is under way
 
 	ctx           context.Context // of all calls; it ends after the audit
@@ -105,7 +106,7 @@ func (w *world) open() bool {
 			return false
 		}
 	}
-	if err := w.openRollout(); err != nil {
+	if err := errors.Join(w.runJob(), w.openRollout()); err != nil {
 		w.refused(err)
 		return false
 	}
@@ -217,6 +218,7 @@ func (w *world) audit() {
 		}
 	}
 	w.auditOnlyCopies()
+	w.auditCarts()
 	await(w.idle)
 	time.Sleep(refreshDelay)
 }
