@@ -2,6 +2,7 @@ package write_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 
 	"github.com/go-nearcache/nearcache"
@@ -80,4 +81,23 @@ func TestScopeLeavesTheItemOfARefusedWrite(t *testing.T) {
 		})
 		wantRow(t.Context(), t, cache, lateKey, "earlier", nearcache.Fresh())
 	})
+}
+
+// The row has grown beyond MaxValueBytes, and the program only logs the error of its write.
+func TestRefusedValueInvalidatesOnlyACopy(t *testing.T) {
+	for want, load := range map[string]func(context.Context, string) (string, error){"row": Always("row"), "old": nil} {
+		for name, write := range scopedWrites {
+			for kind, isTagged := range map[string]bool{"Cache": false, "Tagged": true} {
+				RunVirtual(t, want+"/"+name+"/"+kind, func(t *testing.T) {
+					config := stringConfig{Load: load, MaxValueBytes: len(`"old"`)}
+					cache := openScoped(t, Open(t, OptionsFor(StartRedis(t))), isTagged, config)
+					Check(t, cache.Set(t.Context(), lateKey, "old"))
+					if err := write(t.Context(), cache); !errors.Is(err, nearcache.ErrInvalidValue) {
+						t.Errorf("the write returned %v", err)
+					}
+					wantRow(t.Context(), t, cache, lateKey, want)
+				})
+			}
+		}
+	}
 }
