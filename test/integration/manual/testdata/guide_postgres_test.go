@@ -93,7 +93,7 @@ func (o overload) lastFailureAfterLock(b *testing.B) time.Duration {
 	if o.unlimited {
 		check(users.Close(b.Context()))
 		users = must(nearcache.New(client, nearcache.Config[User]{
-			Name: "users", Prefix: "user:", Load: loadUser, Version: nearcache.VersionOf[User](),
+			Name: "users", Prefix: "user:", Load: loadUser,
 		}))
 	}
 

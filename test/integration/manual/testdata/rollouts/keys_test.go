@@ -46,7 +46,7 @@ func TestNewKeyWithALoader(t *testing.T) {
 		codec   nearcache.Codec[Secret]
 		version string
 	}{
-		"from another key": {codecWith[Secret](oldKey), versionWithKey[Secret](oldKey)},
+		"from another key": {codecWith[Secret](oldKey), versionWithKey(oldKey)},
 		"from clear text":  {nearcache.JSON[Secret](), nearcache.VersionOf[Secret]()},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
@@ -58,7 +58,7 @@ func TestNewKeyWithALoader(t *testing.T) {
 				})
 			}
 			f := startFleet(d.release(redis, old.codec, old.version))
-			f.deploy(d.release(redis, codecWith[Secret](newKey), versionWithKey[Secret](newKey)))
+			f.deploy(d.release(redis, codecWith[Secret](newKey), versionWithKey(newKey)))
 			if most := 2 * (len(allKeys) + d.writes); d.loads > most {
 				t.Errorf("%d loads, but each release loads each value once, which makes at most %d", d.loads, most)
 			}
@@ -89,12 +89,12 @@ func TestNewKeyWithTheSameVersionKeepsLoading(t *testing.T) {
 }
 
 func TestVersionHidesTheKey(t *testing.T) {
-	version := versionWithKey[Secret](newKey)
+	version := versionWithKey(newKey)
 	if part := newKey[:4]; strings.Contains(version, string(part)) || strings.Contains(version, hex.EncodeToString(part)) {
 		t.Errorf("the version %q contains a part of the key", version)
 	}
-	if version == versionWithKey[Login](newKey) {
-		t.Error("the version ignores the type")
+	if version == versionWithKey(oldKey) {
+		t.Error("the version ignores the key")
 	}
 }
 
@@ -221,7 +221,7 @@ func TestNewKeyWithoutALoader(t *testing.T) {
 			s.rotate(f)
 		}},
 		"control with a new Version": {loses: true, steps: func(s *loginService, f *fleet) {
-			f.deploy(s.release(codecWith[Login](newKey), versionWithKey[Login](newKey)))
+			f.deploy(s.release(codecWith[Login](newKey), versionWithKey(newKey)))
 		}},
 		"control with InvalidatePrefix": {loses: true, steps: func(s *loginService, f *fleet) {
 			f.deploy(s.step1, s.step2)
