@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"reflect"
+	"sync/atomic"
 	"time"
 )
 
@@ -50,48 +51,73 @@ func (c *comparison) isShifted(given, returned time.Time) bool {
 }
 
 // hasShiftedScalar reports whether JSON shifts the time of a scalar in a value. It decodes only those scalars, and only
-// if their type may do that.
-func hasShiftedScalar(value reflect.Value) (found bool) {
-	timeLayoutOf(value.Type()).find(value, scalarPart, func(scalar reflect.Value, _ partKind) {
-		if found || keepsAnyZone(scalar.Type()) {
-			return
-		}
-		if returned, encoded, ok := throughJSON(scalar); ok {
-			found = (&comparison{encoded: encoded}).inTimes(scalar, returned) != nil
+// if their type may shift a time with that offset.
+func (l *timeLayout) hasShiftedScalar(value reflect.Value) (found bool) {
+	l.find(value, scalarPart, func(scalar reflect.Value, layout *timeLayout) {
+		isSafe := true
+		layout.find(scalar, timePart, func(part reflect.Value, _ *timeLayout) {
+			_, offset := timeIn(part).Zone()
+			isSafe = isSafe && layout.keepsOffset(scalar.Type(), offset)
+		})
+		if !isSafe && !found {
+			_, found = throughJSON(scalar)
 		}
 	})
 	return found
 }
 
-// keepsAnyZone reports whether a scalar keeps an instant whose offset no zone has. Its methods then write that offset,
-// or convert the time.
-var keepsAnyZone = memoized(func(t reflect.Type) (keeps bool) {
-	instant := time.Date(2020, 2, 3, 4, 5, 0, 0, time.FixedZone("", (3*60+17)*60))
-	layout, sample := timeLayoutOf(t), reflect.New(t).Elem()
+// offsetVerdicts has the results of keepsOffset for each quarter of an hour from -12:00 to +14:00, or nil.
+type offsetVerdicts [(12+14)*4 + 1]atomic.Pointer[bool]
+
+// keepsOffset reports whether a scalar keeps the times with an offset, in seconds. It tries each usual offset once, and
+// reports false for any other.
+func (l *timeLayout) keepsOffset(t reflect.Type, offset int) bool {
+	const quarter = 15 * 60
+	i := offset/quarter + 12*4
+	if offset%quarter != 0 || i < 0 || i >= len(l.verdicts) {
+		return false
+	}
+	if keeps := l.verdicts[i].Load(); keeps != nil {
+		return *keeps
+	}
+	// A zone with daylight saving time, or a date in another zone, shifts one of these times.
+	zone := time.FixedZone("", offset)
+	winter, summer := time.Date(2020, 1, 15, 0, 5, 0, 0, zone), time.Date(2020, 7, 15, 23, 55, 0, 0, zone)
+	keeps := l.keepsSample(t, winter) && l.keepsSample(t, summer)
+	l.verdicts[i].Store(&keeps)
+	return keeps
+}
+
+// keepsSample makes a scalar that holds a time, and reports whether that time comes back without a shift.
+func (l *timeLayout) keepsSample(t reflect.Type, at time.Time) bool {
+	sample := reflect.New(t).Elem()
 	for _, field := range sample.Fields() {
 		if flag, _ := exposed(field); flag.Kind() == reflect.Bool { // such as Valid
 			flag.SetBool(true)
 		}
 	}
-	layout.find(sample, timePart, func(part reflect.Value, _ partKind) {
-		part.Set(reflect.ValueOf(instant).Convert(part.Type()))
+	l.find(sample, timePart, func(part reflect.Value, _ *timeLayout) {
+		part.Set(reflect.ValueOf(at).Convert(part.Type()))
 	})
-	returned, _, ok := throughJSON(sample)
-	if !ok {
+	returned, isShifted := throughJSON(sample)
+	if !returned.IsValid() || isShifted {
 		return false
 	}
-	layout.find(returned, timePart, func(part reflect.Value, _ partKind) { keeps = keeps || timeIn(part).Equal(instant) })
-	return keeps
-})
+	hasTime := false
+	l.find(returned, timePart, func(part reflect.Value, _ *timeLayout) {
+		hasTime = hasTime || !timeIn(part).IsZero()
+	})
+	return hasTime
+}
 
-// throughJSON encodes a part of a value, and decodes it again.
-func throughJSON(v reflect.Value) (returned reflect.Value, encoded []byte, ok bool) {
+// throughJSON encodes a scalar, and decodes it again. If that fails, it returns the zero Value.
+func throughJSON(scalar reflect.Value) (returned reflect.Value, isShifted bool) {
 	defer func() { _ = recover() }() // the user's JSON method may panic
-	own, decoded := reflect.New(v.Type()), reflect.New(v.Type())
-	own.Elem().Set(v) // a MarshalJSON may write to its receiver
+	own, decoded := reflect.New(scalar.Type()), reflect.New(scalar.Type())
+	own.Elem().Set(scalar) // a MarshalJSON may write to its receiver
 	encoded, err := json.Marshal(own.Interface())
-	if err != nil {
-		return returned, nil, false
+	if err != nil || json.Unmarshal(encoded, decoded.Interface()) != nil {
+		return reflect.Value{}, false
 	}
-	return decoded.Elem(), encoded, json.Unmarshal(encoded, decoded.Interface()) == nil
+	return decoded.Elem(), (&comparison{encoded: encoded}).inTimes(scalar, decoded.Elem()) != nil
 }

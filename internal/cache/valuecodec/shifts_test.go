@@ -92,9 +92,36 @@ func TestTimeThatKeepsItsMeaningIsCached(t *testing.T) {
 }
 
 // Such scalars are common, so a write must not decode them.
-func TestScalarsWithAnOffsetNeedNoDecoding(t *testing.T) {
+func TestSafeScalarsNeedNoDecoding(t *testing.T) {
 	t.Parallel()
-	if !keepsAnyZone(reflect.TypeFor[nullTime]()) || !keepsAnyZone(reflect.TypeFor[maybe[time.Time]]()) {
-		t.Error("a scalar that writes its offset counts as unsafe")
+	for scalar, offset := range map[reflect.Type]int{
+		reflect.TypeFor[nullTime]():         -5 * 60,
+		reflect.TypeFor[maybe[time.Time]](): 5*60 + 45,
+		reflect.TypeFor[zoneless]():         0,
+		reflect.TypeFor[beijingTime]():      8 * 60,
+	} {
+		if !timeLayoutOf(scalar).keepsOffset(scalar, offset*60) {
+			t.Errorf("%v may shift a time with the offset %d", scalar, offset)
+		}
 	}
+}
+
+// A lazyTime needs a field that a sample lacks, so only its values show the shift.
+type lazyTime struct {
+	at     time.Time
+	layout string
+}
+
+func (l lazyTime) MarshalText() ([]byte, error) { return []byte(l.at.Format(l.layout)), nil }
+
+func (l *lazyTime) UnmarshalText(text []byte) error {
+	l.at, _ = time.Parse(time.DateTime, string(text))
+	return nil
+}
+
+func TestScalarWithoutAUsableSampleIsDecoded(t *testing.T) {
+	t.Parallel()
+	noon := time.Date(2024, 5, 1, 12, 0, 0, 0, beijing)
+	wantLoss(t, lazyTime{noon, time.DateTime}, "another instant")
+	wantKept(t, lazyTime{noon.UTC(), time.DateTime})
 }

@@ -27,6 +27,8 @@ type timeLayout struct {
 
 	key, element *timeLayout // of a map, a list or a pointer
 	fields       []timeField
+
+	verdicts *offsetVerdicts // of a scalarPart
 }
 
 type timeField struct {
@@ -80,6 +82,7 @@ func (all timeLayouts) of(t reflect.Type) *timeLayout {
 	}
 	if l.isScalar && hasOwnTime {
 		l.is |= scalarPart
+		l.verdicts = new(offsetVerdicts)
 	}
 	l.holds |= l.is
 	return l
@@ -129,22 +132,24 @@ func exposed(v reflect.Value) (_ reflect.Value, ok bool) {
 }
 
 // find calls found for the outermost parts of v that have a wanted kind. json.Marshal must have accepted v.
-func (l *timeLayout) find(v reflect.Value, wanted partKind, found func(part reflect.Value, is partKind)) {
+func (l *timeLayout) find(v reflect.Value, wanted partKind, found foundFunc) {
 	search := timeSearch{wanted: wanted}
 	search.visit(v, l, false, found)
 }
+
+type foundFunc func(part reflect.Value, layout *timeLayout)
 
 type timeSearch struct {
 	wanted   partKind
 	followed references
 }
 
-func (s *timeSearch) visit(v reflect.Value, l *timeLayout, behindMethods bool, found func(reflect.Value, partKind)) {
+func (s *timeSearch) visit(v reflect.Value, l *timeLayout, behindMethods bool, found foundFunc) {
 	if l.holds&s.wanted == 0 {
 		return
 	}
 	if l.is&s.wanted != 0 {
-		found(v, l.is)
+		found(v, l)
 		return
 	}
 	behindMethods = behindMethods || l.hasMethods && v.Kind() != reflect.Pointer
