@@ -73,8 +73,8 @@ func TestRedisKeyOutsideThePrefixesIsLoggedOnce(t *testing.T) {
 			Check(t, client.InvalidatePrefix(t.Context(), Prefix+"b:7/"))
 			wantWarnings(t, logs)
 			for range 2 {
-				Check(t, client.Invalidate(t.Context(), Prefix+"a:1", secretKey))
-				Check(t, client.Forget(t.Context(), secretKey))
+				Check(t, client.Invalidate(t.Context(), Prefix+"a:1", "other:"+secretKey))
+				Check(t, client.Forget(t.Context(), "other:"+secretKey))
 				Check(t, client.InvalidatePrefix(t.Context(), secretKey))
 			}
 			wantWarnings(t, logs, "a key of Client.Invalidate", "a key of Forget", "the prefix of InvalidatePrefix is outside")

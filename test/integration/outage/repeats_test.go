@@ -232,3 +232,26 @@ func TestRepeatsOfTaggedItemsAreBatched(t *testing.T) {
 		}
 	})
 }
+
+func TestAFailoverRepeatsOnlyWhatGetFuncHasLoaded(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := newFailoverFleet(t, "row")
+		written, read := StringCache(t, f.writer, nil), StringCache(t, f.reader, nil)
+		want := func(key, want string) {
+			t.Helper()
+			if got, err := read.GetFunc(t.Context(), key, f.source.Load); got != want || err != nil {
+				t.Errorf("%q is %q, %v; want %q", key, got, err, want)
+			}
+		}
+		want("row", "old")
+		Check(t, written.Delete(t.Context(), "cart"))
+		Check(t, read.Set(t.Context(), "cart", "a book"))
+		replica := f.replica()
+		f.commit("new", "row")
+		Check(t, written.Invalidate(t.Context(), "row"))
+		f.promote(t, replica)
+		want("row", "new")
+		want("cart", "a book")
+		f.wantRepeated(t, 2)
+	})
+}

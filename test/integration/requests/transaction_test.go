@@ -135,7 +135,12 @@ func withTimeout(f framework, timeout time.Duration) framework {
 	}
 }
 
-func TestUpdatesInTransactions(t *testing.T) {
+// A mongoSession does not tell whether it is in a transaction, so its Update needs no scope.
+type mongoSession struct{ _ byte } // empty structs may share their address
+
+func (*mongoSession) AbortTransaction(context.Context) error { return nil }
+
+func TestUpdatesInTheTransactionsOfSessions(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		type row struct {
 			N    int64
@@ -147,7 +152,7 @@ func TestUpdatesInTransactions(t *testing.T) {
 			Store: func(ctx context.Context, key string, _ row) error { return errorOf(new(database).load(ctx, key)) },
 		})
 		increment := func() int64 {
-			ctx, _ := inTransaction(t, "a")
+			ctx := context.WithValue(t.Context(), txKey{}, new(mongoSession))
 			updated, err := cache.Update(ctx, "a", func(r row, _ bool) (row, error) { return row{r.N + 1, r.Hash}, nil })
 			Check(t, err)
 			return updated.N

@@ -274,7 +274,7 @@ func TestFailureWithoutInvalidationsSendsNothing(t *testing.T) {
 		cache := NewCache(t, Open(t, OptionsFor(server)), db.config())
 		before := Calls(t, server, "del")
 		unfinished, _ := db.transact(t.Context(), func(ctx context.Context) error {
-			if err := cache.Invalidate(ctx, "valid", ""); !errors.Is(err, nearcache.ErrInvalidKey) {
+			if err := cache.Invalidate(ctx, ""); !errors.Is(err, nearcache.ErrInvalidKey) {
 				t.Errorf("an empty key gives %v", err)
 			}
 			return errors.Join(cache.Invalidate(ctx), errRollback)

@@ -17,7 +17,7 @@ import (
 // These tests cover Update with a Store that writes in the transaction of DeferInvalidations.
 
 const (
-	keptFor = time.Second            // how long a scope keeps a lock at most
+	renewal = time.Second            // how often a scope renews a lock
 	noWait  = 100 * time.Millisecond // more than the round trips of a few updates
 )
 
@@ -27,6 +27,8 @@ type account struct {
 	server  *Memory
 	balance atomic.Int64
 	rowLock chan struct{}
+
+	sessions bool // contexts hold an accountSession in place of the transaction
 }
 
 type accountTx struct {
@@ -35,6 +37,21 @@ type accountTx struct {
 }
 
 func (*accountTx) Rollback() error { return nil }
+
+func (tx *accountTx) open() *accountTx { return tx }
+
+// An accountSession does not tell whether it is in a transaction, so its Update needs no scope.
+type accountSession struct{ *accountTx }
+
+func (accountSession) Begin() error { return nil }
+
+// transactionOf returns the transaction or session of a context, or nil.
+func transactionOf(ctx context.Context) *accountTx {
+	if holder, ok := ctx.Value(transactionKey{}).(interface{ open() *accountTx }); ok {
+		return holder.open()
+	}
+	return nil
+}
 
 func newAccount(t *testing.T) *account {
 	return &account{t: t, server: StartMemory(t), rowLock: make(chan struct{}, 1)}
@@ -48,7 +65,11 @@ func (a *account) attempt(ctx context.Context, do func(context.Context) error) e
 			<-a.rowLock
 		}
 	}()
-	err := do(context.WithValue(ctx, transactionKey{}, tx))
+	var held any = tx
+	if a.sessions {
+		held = accountSession{tx}
+	}
+	err := do(context.WithValue(ctx, transactionKey{}, held))
 	if err == nil && tx.written {
 		a.balance.Store(tx.balance)
 	}
@@ -86,14 +107,14 @@ func work(d time.Duration) func(context.Context) error {
 }
 
 func (a *account) load(ctx context.Context, _ string) (int64, error) {
-	if tx, ok := ctx.Value(transactionKey{}).(*accountTx); ok && tx.written {
+	if tx := transactionOf(ctx); tx != nil && tx.written {
 		return tx.balance, nil
 	}
 	return a.balance.Load(), nil
 }
 
 func (a *account) store(ctx context.Context, _ string, balance int64) error {
-	tx := ctx.Value(transactionKey{}).(*accountTx)
+	tx := transactionOf(ctx)
 	if !tx.written {
 		select {
 		case a.rowLock <- struct{}{}:
@@ -230,45 +251,53 @@ func TestTransactionOnAGoroutineWaitsForItsParent(t *testing.T) {
 			child.Go(func() { a.transact(ctx, n.add(10)) })
 			return nil
 		}
-		a.transact(t.Context(), n.add(1), start, work(keptFor-noWait))
+		a.transact(t.Context(), n.add(1), start, work(renewal-noWait))
 		child.Wait()
 		a.want(11)
 	})
 }
 
-func TestScopeKeepsALockForOneSecond(t *testing.T) {
-	for _, repeats := range []int64{0, 10} {
-		RunVirtual(t, fmt.Sprint(repeats, " further updates"), func(t *testing.T) {
+func TestUpdateBesideALongTransactionIsRightOrRefused(t *testing.T) {
+	for name, c := range map[string]struct {
+		lasts, secondAfter time.Duration
+		end                func(context.Context) error
+		refused            bool
+		want               int64
+	}{
+		"a commit":            {lasts: 3 * renewal, end: work(0), want: 11},
+		"a rollback":          {lasts: 3 * renewal, end: abort, want: 10},
+		"a late waiter":       {lasts: 40 * renewal, secondAfter: 38 * renewal, end: abort, want: 10},
+		"a waiter that fails": {lasts: 20 * renewal, end: work(0), refused: true, want: 1},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
 			a := newAccount(t)
-			own, other := a.open(), a.open()
-			Check(t, inScope(t.Context(), func(ctx context.Context) error {
-				Check(t, a.attempt(ctx, own.add(1)))
-				var waiter sync.WaitGroup
-				defer waiter.Wait()
-				waiter.Go(func() {
-					defer wantWithin(t, time.Now(), keptFor+noWait)
-					a.transact(t.Context(), other.add(100))
-				})
-				for range repeats {
-					Check(t, a.attempt(ctx, inTurn(work(300*time.Millisecond), own.add(1))))
-				}
-				return nil
-			}))
-			a.want(101 + repeats)
+			config := nearcache.Config[int64]{Load: a.load, LoadTimeout: nearcache.DefaultLoadTimeout}
+			own, other := a.openWith(config, 0), a.openWith(config, 0)
+			var long sync.WaitGroup
+			long.Go(func() { a.transact(t.Context(), own.add(1), work(c.lasts), c.end) })
+			time.Sleep(c.secondAfter + noWait)
+			err := inScope(t.Context(), func(ctx context.Context) error { return a.attempt(ctx, other.add(10)) })
+			if errors.Is(err, nearcache.ErrConflict) != c.refused || err != nil && !c.refused {
+				t.Errorf("the second transaction returned %v", err)
+			}
+			long.Wait()
+			a.want(c.want)
 		})
 	}
 }
 
-// The waiter gets the lock before the commit, and needs the uncommitted value in Redis.
-func TestUpdateBesideASlowTransactionCounts(t *testing.T) {
+// A savepoint of pgx is another transaction value, so its scope waits for the lock of the enclosing one.
+func TestUpdateInANestedScopeIsNotRefused(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		a := newAccount(t)
-		own, other := a.open(), a.open()
-		var slow sync.WaitGroup
-		slow.Go(func() { a.transact(t.Context(), own.add(1), work(3*keptFor)) })
-		a.transact(t.Context(), work(noWait), other.add(10))
-		slow.Wait()
-		a.want(11)
+		n := a.open()
+		defer wantWithin(t, time.Now(), renewal+noWait)
+		a.transact(t.Context(), n.add(1), func(ctx context.Context) error {
+			savepoint := *transactionOf(ctx)
+			return inScope(ctx, func(ctx context.Context) error {
+				return n.add(10)(context.WithValue(ctx, transactionKey{}, &savepoint))
+			})
+		})
 	})
 }
 
@@ -288,7 +317,7 @@ func TestRolledBackUpdateLeavesNoLockAndNoValue(t *testing.T) {
 			_, _ = r.Update(ctx, "n", func(int64, bool) (int64, error) { panic(errRollback) })
 		}},
 		"Close of the cache":  {do: func(ctx context.Context, r request) { _ = r.Close(ctx) }},
-		"Close of the client": {func(ctx context.Context, r request) { _ = r.client.Close(ctx) }, keptFor},
+		"Close of the client": {func(ctx context.Context, r request) { _ = r.client.Close(ctx) }, renewal},
 		"Close without time": {do: func(ctx context.Context, r request) {
 			r.cancel()
 			_ = r.client.Close(ctx)

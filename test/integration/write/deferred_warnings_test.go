@@ -11,7 +11,7 @@ import (
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-const missingScope = "an invalidation inside DeferInvalidations"
+const missingScope = "an invalidation may precede its commit"
 
 // openCounting opens a node. wantLogged checks how often that node has logged the message so far.
 func openCounting(t *testing.T, message string) (client *nearcache.Client, wantLogged func(times int)) {
@@ -25,7 +25,7 @@ func openCounting(t *testing.T, message string) (client *nearcache.Client, wantL
 	}
 }
 
-func TestStrayThatCannotBeRepeatedIsLoggedOnce(t *testing.T) {
+func TestStrayThatItsScopeCannotRepeatIsLoggedOnce(t *testing.T) {
 	clearAll := func(ctx context.Context, _ *nearcache.Client, c scopedCache) error {
 		_, err := c.Clear(ctx, nearcache.BulkOptions{})
 		return err
@@ -106,7 +106,7 @@ func TestUpdateInATransactionIsLoggedOnce(t *testing.T) {
 }
 
 func TestScopeThatOutlastsItsLockIsLoggedOnce(t *testing.T) {
-	for lasts, warnings := range map[time.Duration]int{keptFor - noWait: 0, keptFor + noWait: 1} {
+	for lasts, warnings := range map[time.Duration]int{time.Minute - renewal: 0, time.Minute + 2*renewal: 1} {
 		RunVirtual(t, lasts.String(), func(t *testing.T) {
 			client, wantLogged := openCounting(t, "DeferInvalidations has outlasted the lock")
 			a := newAccount(t)

@@ -35,13 +35,14 @@ func pay(wallets *nearcache.Cache[wallet]) func(context.Context) error {
 	}
 }
 
-// forEachTransaction runs a test with transactions that have a scope, and with ones that have none.
+// forEachTransaction runs a test with transactions that have a scope, and with sessions that have none.
 func forEachTransaction(
 	t *testing.T, name string, test func(t *testing.T, a *account, transact func(...func(context.Context) error) error),
 ) {
 	for _, scoped := range []bool{false, true} {
 		RunVirtual(t, fmt.Sprintf("%s/scoped %t", name, scoped), func(t *testing.T) {
 			a := newAccount(t)
+			a.sessions = !scoped
 			test(t, a, func(steps ...func(context.Context) error) error {
 				attempt := func(ctx context.Context) error { return a.attempt(ctx, inTurn(steps...)) }
 				if scoped {
@@ -130,7 +131,7 @@ func TestUpdateWaitsForTheTransactionOfAnotherRelease(t *testing.T) {
 		time.Sleep(time.Minute)
 
 		slow := make(chan error, 1)
-		go func() { slow <- transact(pay(wallets), work(2*keptFor)) }()
+		go func() { slow <- transact(pay(wallets), work(2*renewal)) }()
 		time.Sleep(noWait)
 		Check(t, errors.Join(transact(payNext), <-slow))
 		a.want(102)

@@ -1,0 +1,225 @@
+package write_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	"github.com/go-nearcache/nearcache/internal/redis/repeat"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+// These tests cover the writes that have a transaction in their context, but no scope.
+
+const lastRecheck = 10 * repeat.Delay
+
+// request returns the context of a request that is in a transaction, and the function that ends the request.
+func request(t *testing.T) (context.Context, context.CancelFunc) {
+	ctx, end := context.WithCancel(t.Context())
+	t.Cleanup(end)
+	return context.WithValue(ctx, transactionKey{}, new(transaction)), end
+}
+
+func TestInvalidationInATransactionIsRepeated(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		lasts, settles time.Duration
+		endsRequest    bool
+	}{
+		"a short transaction": {lasts: noWait, settles: repeat.Delay},
+		"a long one":          {lasts: 4 * repeat.Delay, settles: repeat.Delay, endsRequest: true},
+		"a lasting context":   {lasts: 4 * repeat.Delay, settles: lastRecheck},
+	} {
+		t.Run(name, func(t *testing.T) {
+			forEachDeferredCall(t, func(t *testing.T, p *deferredPair) {
+				ctx, end := request(t)
+				Check(t, p.invalidate(ctx))
+				time.Sleep(c.lasts)
+				p.wantEverywhere(t, "old")
+				p.rows.Store(lateKey, "new")
+				if c.endsRequest {
+					end()
+				}
+				time.Sleep(c.settles)
+				p.wantEverywhere(t, "new")
+			})
+		})
+	}
+}
+
+func TestShortRequestDoesNotEndTheRecheckOfALongOne(t *testing.T) {
+	forEachDeferredCall(t, func(t *testing.T, p *deferredPair) {
+		long, endLong := request(t)
+		short, endShort := request(t)
+		Check(t, errors.Join(p.invalidate(long), p.invalidate(short)))
+		endShort()
+		time.Sleep(4 * repeat.Delay)
+		p.wantEverywhere(t, "old")
+		p.rows.Store(lateKey, "new")
+		endLong()
+		time.Sleep(repeat.Delay)
+		p.wantEverywhere(t, "new")
+	})
+}
+
+func TestInvalidationWithoutATransactionIsNotRepeated(t *testing.T) {
+	forEachDeferredCall(t, func(t *testing.T, p *deferredPair) {
+		ctx, _ := request(t)
+		Check(t, errors.Join(p.invalidate(t.Context()), p.invalidate(context.WithValue(ctx, transactionKey{}, nil))))
+		p.wantEverywhere(t, "old")
+		loads := p.loads.Load()
+		time.Sleep(2 * lastRecheck)
+		p.wantEverywhere(t, "old")
+		if more := p.loads.Load() - loads; more != 0 {
+			t.Errorf("%d further loads", more)
+		}
+	})
+}
+
+// A job opens no cache, and exits right after its commit.
+func TestCloseSendsARecheckWithoutWaiting(t *testing.T) {
+	t.Parallel()
+	for name, frozen := range map[string]memory.Connections{"Redis answers": memory.None, "Redis hangs": memory.All} {
+		RunVirtual(t, name, func(t *testing.T) {
+			r := newChangedRow(t, false)
+			route := r.server.Server.NewRoute()
+			job := Open(t, nearcache.Options{Prefixes: []string{Prefix}, Redis: route.Option()})
+			ctx, _ := request(t)
+			r.rows.Delete(lateKey)
+			Check(t, job.Invalidate(ctx, Prefix+lateKey))
+			r.want(t, "old")
+			r.rows.Store(lateKey, "new")
+
+			began := time.Now()
+			Check(t, job.WaitPending(t.Context()))
+			wantWithin(t, began, noWait)
+			route.Freeze(frozen)
+			Check(t, job.Close(t.Context()))
+			if frozen == memory.None {
+				wantWithin(t, began, noWait)
+				r.want(t, "new")
+			}
+		})
+	}
+}
+
+// earlyCalls invalidate an item, so that a repeat follows. The cache declares no loader.
+var earlyCalls = map[string]func(*testing.T, scopedCache){
+	"in a transaction": func(t *testing.T, c scopedCache) {
+		ctx, _ := request(t)
+		Check(t, c.Invalidate(ctx, lateKey))
+	},
+	"in a failed scope": func(t *testing.T, c scopedCache) {
+		new(table).rollBack(t, func(ctx context.Context) error { return c.Invalidate(ctx, lateKey) })
+	},
+	"without its scope": func(t *testing.T, c scopedCache) {
+		new(table).commit(t, func(context.Context) error { return c.Invalidate(t.Context(), lateKey) })
+	},
+}
+
+func TestRepeatWithoutALoaderDeletesOnlyWhatGetFuncHasLoaded(t *testing.T) {
+	t.Parallel()
+	for name, invalidate := range earlyCalls {
+		for kind, c := range map[string]struct {
+			isTagged bool
+			config   stringConfig
+		}{"JSON": {}, "String": {config: stringConfig{Codec: nearcache.String()}}, "Tagged": {isTagged: true}} {
+			open := func(t *testing.T) (writer, reader scopedCache) {
+				server := StartMemory(t)
+				return openScoped(t, Open(t, OptionsFor(server)), c.isTagged, c.config),
+					openScoped(t, Open(t, OptionsFor(server)), c.isTagged, c.config)
+			}
+			wantAfterRepeats := func(t *testing.T, reader scopedCache, want string) {
+				time.Sleep(lastRecheck + noWait)
+				if got, err := reader.GetFunc(t.Context(), lateKey, Always("loaded again")); got != want || err != nil {
+					t.Errorf("got %q, %v; want %q", got, err, want)
+				}
+			}
+			RunVirtual(t, name+", "+kind+", loaded", func(t *testing.T) {
+				writer, reader := open(t)
+				invalidate(t, writer)
+				_, err := reader.GetFunc(t.Context(), lateKey, Always("old"))
+				Check(t, err)
+				wantAfterRepeats(t, reader, "loaded again")
+			})
+			RunVirtual(t, name+", "+kind+", written", func(t *testing.T) {
+				writer, reader := open(t)
+				invalidate(t, writer)
+				Check(t, reader.Set(t.Context(), lateKey, "a book"))
+				wantAfterRepeats(t, reader, "a book")
+			})
+		}
+	}
+}
+
+// A helper that joins the transaction opens a second scope with the outer context.
+func TestStrayInASecondScopeIsRepeatedAfterTheCommit(t *testing.T) {
+	forEachDeferredCall(t, func(t *testing.T, p *deferredPair) {
+		p.commit(t, func(ctx context.Context) error {
+			Check(t, inScope(t.Context(), func(context.Context) error { return p.invalidate(t.Context()) }))
+			p.wantEverywhere(t, "old")
+			return p.store(ctx, lateKey, "new")
+		})
+		p.wantEverywhere(t, "new")
+	})
+}
+
+func TestStoreInATransactionIsRechecked(t *testing.T) {
+	t.Parallel()
+	open := func(t *testing.T) (*table, *nearcache.Cache[string]) {
+		db := new(table)
+		config := db.config()
+		config.Store = db.store
+		return db, NewCache(t, Open(t, OptionsFor(StartMemory(t))), config)
+	}
+	RunVirtual(t, "a rollback", func(t *testing.T) {
+		_, cache := open(t)
+		ctx, end := request(t)
+		Check(t, cache.Set(ctx, lateKey, "rolled back"))
+		time.Sleep(2 * repeat.Delay)
+		Want(t, cache, lateKey, "rolled back") // an Update would need this value until the commit
+		end()
+		time.Sleep(repeat.Delay + noWait)
+		Want(t, cache, lateKey, "old")
+	})
+	RunVirtual(t, "an invalidation after the commit", func(t *testing.T) {
+		db, cache := open(t)
+		ctx, end := request(t)
+		Check(t, errors.Join(cache.Set(ctx, lateKey, "rolled back"), cache.Invalidate(t.Context(), lateKey)))
+		end()
+		Want(t, cache, lateKey, "old")
+		time.Sleep(2 * lastRecheck)
+		Want(t, cache, lateKey, "old")
+		if loads := db.loads.Load(); loads != 1 {
+			t.Errorf("%d loads, want 1", loads)
+		}
+	})
+}
+
+// A mongoSession may be outside a transaction.
+type mongoSession struct{}
+
+func (*mongoSession) AbortTransaction(context.Context) error { return nil }
+
+func TestUpdateInATransactionNeedsAScope(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		a := newAccount(t)
+		n := a.open()
+		err := a.attempt(t.Context(), n.add(100))
+		if !errors.Is(err, errors.ErrUnsupported) {
+			t.Errorf("got %v, want ErrUnsupported", err)
+		}
+		Mentions(t, err, "DeferInvalidations")
+		a.transact(t.Context(), n.add(1))
+		a.want(1)
+
+		db := new(table)
+		config := db.config()
+		config.Prefix, config.Store = Prefix+"mongo:", db.store
+		inSession := context.WithValue(t.Context(), transactionKey{}, new(mongoSession))
+		Check(t, update(inSession, NewCache(t, Open(t, OptionsFor(a.server)), config), "k", "new"))
+	})
+}
