@@ -70,10 +70,10 @@ func TestInvalidationsSurviveAPartition(t *testing.T) {
 func TestExcludedWritesStayLost(t *testing.T) {
 	t.Parallel()
 	for name, s := range map[string]scenario{
-		"a deletion by prefix":       losing(promoteReplica, step{do: invalidatePrefix}, 0),
-		"another program's deletion": losing(promoteReplica, step{do: writeDirectly}, 0),
-		"a value without a stamp":    losing(restartRedis, step{do: writeDirectly}, 0, "NoMarkers"),
-		"a cache without Load":       losing(promoteReplica, step{do: invalidate}, 0, "GetFunc"),
+		"a deletion by prefix":          losing(promoteReplica, step{do: invalidatePrefix}, 0),
+		"another program's deletion":    losing(promoteReplica, step{do: writeDirectly}, 0),
+		"a value without a stamp":       losing(restartRedis, step{do: writeDirectly}, 0, "NoMarkers"),
+		"a tag of a cache without Load": losing(promoteReplica, step{do: invalidateTag}, 0, "GetFunc", "Tagged"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := run(t, s)

@@ -53,7 +53,7 @@ func (w *world) endAfterRepeat(c *call, err error) {
 
 // noteRepeat records that the node may repeat the deletions of a call that has just been cancelled, or timed out.
 func (w *world) noteRepeat(c *call) {
-	if w.reloads() {
+	if w.sourced() {
 		w.record(func(now moment) { c.repeatDue = now.at + repeatDelay })
 	}
 }
