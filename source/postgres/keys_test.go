@@ -47,10 +47,20 @@ func goKeys[K comparable](t *testing.T, pool *pgxpool.Pool) (alone, field string
 	}{key, "a:b%"})
 }
 
+// arrayKeys is goKeys for a byte array, which pgx reads only as a slice.
+func arrayKeys(t *testing.T, pool *pgxpool.Pool) (alone, field string) {
+	key := [3]byte(value[[]byte](t, pool, `SELECT c FROM typed`))
+	return keyOf(t, key), keyOf(t, struct {
+		Column [3]byte
+		Tenant string
+	}{key, "a:b%"})
+}
+
 // The triggers announce both Go's and SQL's spelling of a key, and the pattern of TRUNCATE matches all that they announce.
 func TestKeysMatchNewKeyed(t *testing.T) {
 	pool := database(t)
 	run(t, pool, `CREATE TABLE parent (); CREATE TYPE mood AS ENUM ('so:so'); CREATE DOMAIN moment AS timestamptz; CREATE DOMAIN deadline AS moment`)
+	run(t, pool, `CREATE DOMAIN digest AS bytea`)
 	for _, c := range []struct {
 		column, literal string
 		goKeys          func(*testing.T, *pgxpool.Pool) (string, string)
@@ -72,6 +82,8 @@ func TestKeysMatchNewKeyed(t *testing.T) {
 		{"inet", "10.0.0.1", goKeys[netip.Addr]},
 		{"inet", "2001:db8::1", goKeys[netip.Prefix]},
 		{"cidr", "10.0.0.0/8", goKeys[netip.Prefix]},
+		{"bytea", `\x00FF3a`, arrayKeys},
+		{"digest", `a:%`, arrayKeys},
 		{"boolean", "true", func(*testing.T, *pgxpool.Pool) (string, string) { return "true", "true:a%3Ab%25" }},
 	} {
 		for _, shape := range []string{"", "INHERITS (parent)"} { // statement triggers, row triggers

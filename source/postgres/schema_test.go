@@ -95,7 +95,9 @@ func TestKeysDoNotDependOnTheSession(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := announced(t, pool, ""); !slices.Equal(got, []string{
-		`day:2026-12-24/1 day/\x61/0.123456789`, `day:2026-12-24T00%3A00%3A00Z/1 day/\x61/0.123456789`, `day:2026-12-24T00:00:00Z/1 day/\x61/0.123456789`,
+		`day:2026-12-24/1 day/61/0.123456789`, `day:2026-12-24/1 day/\x61/0.123456789`,
+		`day:2026-12-24T00%3A00%3A00Z/1 day/61/0.123456789`, `day:2026-12-24T00%3A00%3A00Z/1 day/\x61/0.123456789`,
+		`day:2026-12-24T00:00:00Z/1 day/61/0.123456789`, `day:2026-12-24T00:00:00Z/1 day/\x61/0.123456789`,
 	}) {
 		t.Errorf("announced %q", got)
 	}
