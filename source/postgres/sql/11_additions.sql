@@ -20,3 +20,32 @@ BEGIN
 	EXECUTE pg_catalog.format('ALTER FUNCTION nearcache.relay_templates OWNER TO %s', owner);
 	EXECUTE pg_catalog.format('ALTER FUNCTION nearcache.handoff_claims OWNER TO %s', owner);
 END $$;
+
+-- Early schemas of format 4 also lack these helpers of watch, which run with the privileges of its caller.
+DO $$
+DECLARE
+	f     pg_catalog.regproc;
+	owner pg_catalog.regrole := (
+		SELECT proowner FROM pg_catalog.pg_proc WHERE oid = 'nearcache.relay_settle'::pg_catalog.regproc);
+BEGIN
+	IF pg_catalog.to_regproc('nearcache.column_of') IS NOT NULL THEN
+		RETURN;
+	END IF;
+
+	-- column_of returns the column that a part of a template names: email for both {email} and {lower(email)}.
+	-- A column whose own name is lower(email) comes first.
+	CREATE FUNCTION nearcache.column_of(watched regclass, part text) RETURNS text
+	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $body$
+		SELECT CASE WHEN EXISTS (SELECT FROM pg_attribute WHERE attrelid = watched AND attname = part) THEN part
+			ELSE coalesce(substring(part FROM '^lower[(](.+)[)]$'), part) END
+	$body$;
+
+	FOREACH f IN ARRAY ARRAY[
+		'nearcache.column_of',
+		'nearcache.ignores_case',
+		'nearcache.has_lower_index'
+	] LOOP
+		EXECUTE pg_catalog.format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', f);
+		EXECUTE pg_catalog.format('ALTER FUNCTION %s OWNER TO %s', f, owner);
+	END LOOP;
+END $$;
