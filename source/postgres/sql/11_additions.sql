@@ -43,7 +43,9 @@ BEGIN
 	FOREACH f IN ARRAY ARRAY[
 		'nearcache.column_of',
 		'nearcache.ignores_case',
-		'nearcache.has_lower_index'
+		'nearcache.has_lower_index',
+		'nearcache.templates_of',
+		'nearcache.merge_templates'
 	] LOOP
 		EXECUTE pg_catalog.format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', f);
 		EXECUTE pg_catalog.format('ALTER FUNCTION %s OWNER TO %s', f, owner);
