@@ -21,7 +21,7 @@ BEGIN
 	EXECUTE pg_catalog.format('ALTER FUNCTION nearcache.handoff_claims OWNER TO %s', owner);
 END $$;
 
--- Early schemas of format 4 also lack these helpers of watch, which run with the privileges of its caller.
+-- Early schemas of format 4 also lack these helpers, which run with the privileges of their caller.
 DO $$
 DECLARE
 	f     pg_catalog.regproc;
@@ -45,7 +45,9 @@ BEGIN
 		'nearcache.ignores_case',
 		'nearcache.has_lower_index',
 		'nearcache.templates_of',
-		'nearcache.merge_templates'
+		'nearcache.merge_templates',
+		'nearcache.check_new_template',
+		'nearcache.is_pattern'
 	] LOOP
 		EXECUTE pg_catalog.format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', f);
 		EXECUTE pg_catalog.format('ALTER FUNCTION %s OWNER TO %s', f, owner);
