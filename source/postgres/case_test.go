@@ -4,6 +4,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/source/postgres"
 )
 
@@ -90,5 +94,32 @@ func TestWatchAddsSpellingsToAnEarlierSchema(t *testing.T) {
 	)
 	if value[string](t, pool, function) != before {
 		t.Error("watch has replaced triggers that were right")
+	}
+}
+
+func TestNewTemplateOfAColumnThatIgnoresCaseNeedsLower(t *testing.T) {
+	pool := database(t)
+	run(t, pool, caseTypes+`CREATE TABLE people (a citext, b nick, c text COLLATE loose, d text COLLATE looser, e login)`)
+	for _, column := range []string{"a", "b", "c", "d", "e"} {
+		_, err := pool.Exec(t.Context(), `SELECT nearcache.watch('people', $1)`, "person:{"+column+"}")
+		harness.Mentions(t, err, "write {lower("+column+")}")
+		run(t, pool, `SELECT nearcache.watch('people', $1)`, "person:{lower("+column+")}")
+	}
+}
+
+func TestWatchWarnsOfAColumnThatIgnoresOnlyAccents(t *testing.T) {
+	pool := database(t)
+	run(t, pool, caseTypes+`CREATE TABLE people (plain text, name text COLLATE unaccented)`)
+	var warned bool
+	config := pool.Config().ConnConfig
+	config.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { warned = strings.Contains(n.Message, "equal spellings") }
+	conn, err := pgx.ConnectConfig(t.Context(), config)
+	check(t, err)
+	defer func() { check(t, conn.Close(t.Context())) }()
+	for _, column := range []string{"plain", "name"} {
+		_, err := conn.Exec(t.Context(), `SELECT nearcache.watch('people', $1)`, "person:{"+column+"}")
+		if err != nil || warned != (column == "name") {
+			t.Errorf("the column %s: warned: %t, %v", column, warned, err)
+		}
 	}
 }
