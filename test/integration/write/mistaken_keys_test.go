@@ -144,6 +144,12 @@ func TestClientInvalidatesAnItemOfAnUnopenedTaggedCache(t *testing.T) {
 		Check(t, job.Invalidate(t.Context(), Prefix+lateKey))
 		r.want(t, "new")
 	})
+	RunVirtual(t, "beside a drop-in client", func(t *testing.T) {
+		r := newChangedRow(t, true)
+		job, _ := Wrapped(t, OptionsFor(r.server))
+		Check(t, job.Invalidate(t.Context(), Prefix+lateKey))
+		r.want(t, "new")
+	})
 	RunVirtual(t, "in a scope", func(t *testing.T) {
 		r := newChangedRow(t, true)
 		job, _ := openJob(t, r)
