@@ -286,7 +286,7 @@ func TestUpdateBesideALongTransactionIsRightOrRefused(t *testing.T) {
 	}
 }
 
-// A savepoint of pgx is another transaction value, so its scope waits for the lock of the enclosing one.
+// A wrapper of a savepoint is another transaction value, so its scope waits for the lock of the enclosing one.
 func TestUpdateInANestedScopeIsNotRefused(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		a := newAccount(t)
