@@ -204,6 +204,28 @@ func TestLoneCallerKeepsItsDeadlineOnASilentServer(t *testing.T) {
 	}
 }
 
+func TestOverdueCallsLeaveALoneCallerOnTheFirstConnection(t *testing.T) {
+	routetest.Virtual(t, func(t *testing.T, others *memory.Route) {
+		server := memory.New()
+		t.Cleanup(server.Close)
+		client := openFour(t, server.NewRoute(), others)
+		get := func(ctx context.Context) error { return getShared(ctx, client) }
+		others.Freeze(memory.All)
+		var overdue sync.WaitGroup
+		defer overdue.Wait()
+		defer others.Freeze(memory.None)
+		for range 40 {
+			call := new(Outlasting)
+			overdue.Go(func() { testutil.Check(t, get(call.Attach(context.Background()))) })
+			time.AfterFunc(hasty, call.Leave)
+		}
+		time.Sleep(2 * hasty)
+		for range 40 {
+			testutil.Check(t, routetest.Within(t, hasty, get))
+		}
+	})
+}
+
 // The gate's PINGs must not make a lone caller change its connection, on which its timed-out writes still wait.
 func TestLoneWriterKeepsItsOrderWhenTheGateOpens(t *testing.T) {
 	for _, name := range []string{"command", "pipeline"} {

@@ -23,8 +23,8 @@ func (c *Connector) Do(ctx context.Context, command rueidis.Completed) rueidis.R
 	if command.IsBlock() || !c.pipelining {
 		return c.DoMulti(ctx, command)[0]
 	}
-	alone := c.enterShared()
-	defer c.leaveShared()
+	alone, call := c.enterShared(ctx)
+	defer c.leaveShared(call)
 	if alone {
 		command = OnFirstConnection(command)
 	}
@@ -55,8 +55,8 @@ func (c *Connector) DoMulti(ctx context.Context, commands ...rueidis.Completed) 
 	if c.usesPool(commands) {
 		return c.pool.send(ctx, commands)
 	}
-	alone := c.enterShared()
-	defer c.leaveShared()
+	alone, call := c.enterShared(ctx)
+	defer c.leaveShared(call)
 	if alone {
 		commands = slices.Clone(commands) // other goroutines may be sending the same slice
 		commands[0] = OnFirstConnection(commands[0])

@@ -87,7 +87,7 @@ func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis
 			if err := ctx.Err(); err != nil {
 				return FailAll(&dial.Error{Cause: err}, len(commands))
 			}
-			if ctx.Value(outlastingKey{}) != nil { // its deadline is only for an exclusive connection
+			if outlastingOf(ctx) != nil { // its deadline is only for an exclusive connection
 				ctx = context.WithoutCancel(ctx)
 			}
 			return c.DoMulti(ctx, p.forSharing(commands)...)
@@ -131,20 +131,6 @@ func (p *pool) acquirePermit(ctx context.Context, n int) bool {
 	case <-ctx.Done():
 	}
 	return false
-}
-
-type outlastingKey struct{}
-
-// Outlasting marks the context of commands for an exclusive connection that go on after their caller's deadline.
-func Outlasting(ctx context.Context, deadline time.Time) context.Context {
-	return context.WithValue(ctx, outlastingKey{}, deadline)
-}
-
-func callersDeadline(ctx context.Context) (deadline time.Time, ok bool) {
-	if deadline, ok = ctx.Value(outlastingKey{}).(time.Time); ok {
-		return deadline, true
-	}
-	return ctx.Deadline()
 }
 
 // forSharing returns the commands without the flag that asks for an exclusive connection.

@@ -16,9 +16,26 @@ type sender func(context.Context) []rueidis.RedisResult
 // enterShared counts a call until leaveShared. It reports whether the client has one server and no other call is using
 // its shared connections. Such a call should take the first connection, because rueidis would pick one at random, and
 // might have to dial it.
-func (c *Connector) enterShared() (alone bool) { return c.sharing.Add(1) == 1 && c.single }
+//
+// An Outlasting call that is not alone counts only while its caller waits. Its connection may hang, and it must not
+// drive lone callers from a healthy first connection to that one.
+func (c *Connector) enterShared(ctx context.Context) (alone bool, call *Outlasting) {
+	if c.sharing.Add(1) == 1 || !c.single {
+		return c.single, nil
+	}
+	if call = outlastingOf(ctx); call != nil && call.counted.CompareAndSwap(nil, c) {
+		return false, call
+	}
+	return false, nil
+}
 
-func (c *Connector) leaveShared() { c.sharing.Add(-1) }
+func (c *Connector) leaveShared(call *Outlasting) {
+	if call != nil {
+		call.Leave()
+	} else {
+		c.sharing.Add(-1)
+	}
+}
 
 // mayTryShared reports whether a command may use a shared connection on the caller's goroutine.
 // rueidis makes a command wait, regardless of its context, for a connection that another command is dialing.
