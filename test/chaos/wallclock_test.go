@@ -18,6 +18,8 @@ var inWallTime = map[string]string{
 	"node/bypass.go":           "UnixNano", // of two bypass settings from two nodes, the later one holds
 	"valuecodec/compare.go":    "Equal",    // times in users' values
 	"valuecodec/foreign.go":    "UnmarshalJSON Parse Format",
+	"valuecodec/offsets.go":    "Zone Unix UTC AppendFormat",
+	"valuecodec/shifts.go":     "Zone FixedZone Date Format",
 	"heapsize/zone.go":         "In Zone",  // the offset of a zone in a user's value
 	"l2/tombstones.go":         "Unix",     // notes of tagged keys, which outlive their items by an hour for clock skew
 	"dial/ask.go":              "Unix",     // a constant in the past
