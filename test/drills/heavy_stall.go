@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 
@@ -200,9 +201,12 @@ func (c *stalledClient) outcome(ctx context.Context, primary *redistest.Server) 
 		case deleted && c.client.early: // a cache with a loader deletes the key after a late write
 		case err != nil && !deleted:
 			return nil, err
-		case held != strconv.Itoa(turn):
+		case !isWriteOf(turn, held):
 			result.Overwritten++
 		}
 	}
 	return &outcome{Client: c.client.name, Phase: steady, client: c.client, Stall: result}, nil
 }
+
+// isWriteOf reports whether Redis holds a turn's value. In a cache with a loader, that has a stamp.
+func isWriteOf(turn int, held string) bool { return testutil.Unstamped(held) == strconv.Itoa(turn) }

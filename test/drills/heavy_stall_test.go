@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,6 +12,15 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
+
+func TestStampHidesNoEarlierWrite(t *testing.T) {
+	stamped := "\x00nearcache:versions\x00\x00\x0212\x00\x1c" + strings.Repeat(" \t", 14)
+	for _, held := range []string{"12", stamped} {
+		if !isWriteOf(12, held) || isWriteOf(13, held) || isWriteOf(1, held) {
+			t.Errorf("%q must count as write 12, and as no other", held)
+		}
+	}
+}
 
 func TestHeavyStallRules(t *testing.T) {
 	const over = grace + time.Millisecond
