@@ -81,7 +81,11 @@ func (b *Backlog) open(g *gate) {
 // awaitRoom waits until a call may use a shared connection to the server of a backlog. slot is that of its commands.
 func (c *Connector) awaitRoom(ctx context.Context, b *Backlog, slot uint16) error {
 	hasRoom := b == nil || b.sinceReply.Add(c.queues.weightOf(slot)) <= c.queues.limit
-	if hasRoom || ctx.Done() == nil { // a context that cannot end may as well wait in rueidis
+	if hasRoom {
+		return nil
+	}
+	ctx = callerOf(ctx)
+	if ctx.Done() == nil { // a context that cannot end may as well wait in rueidis
 		return nil
 	}
 	select {

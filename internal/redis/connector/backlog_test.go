@@ -215,7 +215,7 @@ func TestOverdueCallsLeaveALoneCallerOnTheFirstConnection(t *testing.T) {
 		defer overdue.Wait()
 		defer others.Freeze(memory.None)
 		for range 40 {
-			call := new(Outlasting)
+			call := NewOutlasting(time.Now().Add(hasty))
 			overdue.Go(func() { testutil.Check(t, get(call.Attach(context.Background()))) })
 			time.AfterFunc(hasty, call.Leave)
 		}

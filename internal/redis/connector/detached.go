@@ -51,7 +51,7 @@ func (c *Connector) dialAndSend(ctx *callContext, send sender) []rueidis.RedisRe
 	ctx.purpose = openShared
 	for {
 		wasSending := ctx.sending.Swap(false)
-		if wasSending && ctx.Context.Err() != nil {
+		if wasSending && ctx.callersErr() != nil {
 			return nil
 		}
 		results := send(ctx)
@@ -71,13 +71,15 @@ func (c *Connector) dialAndSend(ctx *callContext, send sender) []rueidis.RedisRe
 //  2. Redis answers. The caller's next write finds room first, and succeeds.
 //  3. The earlier write enters the queue, and overwrites the newer value.
 //
-// rueidis returns when ctx ends, unless its queue is full, which a Backlog makes rare.
+// rueidis returns when ctx ends, unless its queue is full, which a Backlog makes rare. For an Outlasting call, it returns
+// with the replies.
 func (call detachedCall) wait(ctx context.Context, n int) []rueidis.RedisResult {
+	ctx = callerOf(ctx)
 	var o outcome
 	select {
 	case o = <-call.ended:
 	case <-ctx.Done():
-		mustWait := call.ordered && call.ctx.sending.Load()
+		mustWait := (call.ordered || call.ctx.call != nil) && call.ctx.sending.Load()
 		if len(call.ended) == 0 && !mustWait {
 			return FailAll(ctx.Err(), n)
 		}

@@ -84,7 +84,7 @@ func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis
 	c := p.owner
 	if c.single && ctx.Value(LimitedKey{}) != nil {
 		if !p.acquirePermit(ctx, len(commands)) {
-			if err := ctx.Err(); err != nil {
+			if err := callerOf(ctx).Err(); err != nil {
 				return FailAll(&dial.Error{Cause: err}, len(commands))
 			}
 			if outlastingOf(ctx) != nil { // its deadline is only for an exclusive connection
@@ -104,7 +104,7 @@ func (p *pool) send(ctx context.Context, commands []rueidis.Completed) []rueidis
 		case c.isClosed():
 			return FailAll(rueidis.ErrClosing, len(commands))
 		}
-		err := p.await(ctx)
+		err := p.await(callerOf(ctx))
 		endedByClose := c.isClosed() && ctx.Err() == nil // the next attempt returns ErrClosing
 		if err != nil && !endedByClose {
 			return FailAll(err, len(commands))
@@ -128,7 +128,7 @@ func (p *pool) acquirePermit(ctx context.Context, n int) bool {
 	case p.permits <- struct{}{}:
 		return true
 	case <-share:
-	case <-ctx.Done():
+	case <-callerOf(ctx).Done():
 	}
 	return false
 }

@@ -1,6 +1,7 @@
 package connector
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -48,6 +49,7 @@ func purposeOf(ctx context.Context) purpose {
 type callContext struct {
 	context.Context
 	purpose purpose
+	call    *Outlasting // nil for any other call
 
 	// sending is true from rueidis's call of Err until the call's next dial or attempt. Only then can the commands enter
 	// a connection's queue.
@@ -60,7 +62,7 @@ type callContext struct {
 
 // withPurpose returns the context for one call of rueidis.
 func (c *Connector) withPurpose(ctx context.Context, p purpose) *callContext {
-	return &callContext{Context: ctx, purpose: p, never: c.never}
+	return &callContext{Context: ctx, purpose: p, call: outlastingOf(ctx), never: c.never}
 }
 
 // Value returns the purpose to the dial function. A call that dials is not sending, even if it has sent its commands
@@ -77,6 +79,14 @@ func (c *callContext) Value(key any) any {
 // the caller's context. So if a caller has left while sending was false, rueidis sends nothing more.
 func (c *callContext) Err() error {
 	c.sending.Store(true)
+	return c.callersErr()
+}
+
+// callersErr is not nil once the call must send nothing more.
+func (c *callContext) callersErr() error {
+	if c.call != nil {
+		return cmp.Or(c.Context.Err(), c.call.caller.Err())
+	}
 	return c.Context.Err()
 }
 

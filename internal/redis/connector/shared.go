@@ -31,7 +31,7 @@ func (c *Connector) enterShared(ctx context.Context) (alone bool, call *Outlasti
 
 func (c *Connector) leaveShared(call *Outlasting) {
 	if call != nil {
-		call.Leave()
+		call.uncount()
 	} else {
 		c.sharing.Add(-1)
 	}
