@@ -56,3 +56,35 @@ func TestFollow(t *testing.T) {
 		t.Error("a tracker of all keys follows prefixes")
 	}
 }
+
+func TestOffer(t *testing.T) {
+	s, r := redistest.Start(t, redistest.Config{}), newRecorder(t)
+	tracker := open(t, options(s, r, "user:admin:"))
+	for _, step := range []struct {
+		prefixes []string
+		lost     int // connections, in all
+	}{
+		{[]string{"user:admin:", "order:"}, 0},
+		{[]string{"order:", "user:"}, 1}, // Redis cannot remove a prefix
+	} {
+		tracker.Offer(step.prefixes)
+		check(t, tracker.Follow(step.prefixes))
+		if lost := r.count("lost"); lost != step.lost {
+			t.Fatalf("%q: %d lost connections", step.prefixes, lost)
+		}
+		if step.lost > 0 {
+			r.awaitMethod("live", 1)
+		}
+		from := len(r.all())
+		for _, prefix := range step.prefixes {
+			s.Do(t, "SET", prefix+"k", "v")
+			r.awaitKey(prefix+"k", from)
+		}
+	}
+
+	from := len(r.all())
+	tracker.FollowAll()
+	live, _ := r.awaitMethod("live", from)
+	s.Do(t, "SET", "other", "v")
+	r.awaitKey("other", live)
+}
