@@ -54,7 +54,7 @@ func (r *Redis) NewClient(t testing.TB, options nearcache.Options) *nearcache.Cl
 	} else if dial != nil {
 		logIgnored(t, "Redis.DialCtxFn")
 	}
-	// A program with a bus and no Redis may leave Prefixes empty, but a client of Redis needs them.
+	// A program with a bus and no Redis may start a relay without Prefixes, but a client of Redis may not.
 	if program.Bus != nil && len(program.Redis.InitAddress) == 0 && len(program.Prefixes) == 0 {
 		options.Prefixes = []string{nearcache.AllKeys}
 	}

@@ -71,3 +71,8 @@ func Batches[T any](elements iter.Seq[T], size int) iter.Seq[[]T] {
 func UnderOneOf(key string, prefixes []string) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 }
+
+// WithPrefix returns a new list that ends with prefix, and lacks the prefixes that begin with it.
+func WithPrefix(prefixes []string, prefix string) []string {
+	return append(Filter(prefixes, func(other string) bool { return !strings.HasPrefix(other, prefix) }), prefix)
+}

@@ -85,6 +85,11 @@ func (ms *Mirrors) all() []*Mirror {
 	return nil
 }
 
+// Cover reports whether a Redis key is under the prefix of a mirror.
+func (ms *Mirrors) Cover(key string) bool {
+	return slices.ContainsFunc(ms.all(), func(m *Mirror) bool { return strings.HasPrefix(key, m.Prefix) })
+}
+
 // changed reports a write to the mirrors whose prefix matches the key, and reports whether there are any. own means
 // that this node is the writer.
 func (ms *Mirrors) changed(full string, own bool) (mirrored bool) {

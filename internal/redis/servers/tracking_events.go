@@ -123,9 +123,9 @@ func isNotPrimary(err error) bool {
 	return errors.Is(err, tracking.ErrNotPrimary) || errors.Is(err, conn.ErrNotPrimary)
 }
 
-// Confirm implements tracking.Handler.
+// Confirm implements tracking.Handler. A tracker that may lack the prefix of a new cache confirms nothing.
 func (t *Tracking) Confirm(asOf time.Time) {
-	if !t.replicas.follows() {
+	if !t.replicas.follows() && !t.starting.Load() {
 		t.mode.confirm(asOf)
 		t.replicas.switchToReplica(localcache.At(asOf))
 	}
