@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"time"
 
+	"github.com/go-nearcache/nearcache/internal/causal"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/stdjson"
 	"github.com/go-nearcache/nearcache/internal/usercode"
@@ -17,6 +19,10 @@ import (
 //
 // The functions may block. Messages then wait in a bounded queue, whose overflow is a gap. The functions may call any
 // method of the bus except Close. After a panic or runtime.Goexit, the bus counts and logs it, and delivery continues.
+//
+// Until Message or Gap returns, a read of a cache with its context sees every write that Redis had acknowledged before
+// the message or gap. So invalidate first, and then publish. Such a read may wait for a fence, which all queued
+// messages share. The exceptions are in https://github.com/go-nearcache/nearcache/blob/main/docs/guarantees.md.
 type Handler struct {
 	// Message is called for each message. Required. The context carries the processing span, and ends when the
 	// subscription closes. An error is counted, logged and recorded in the span, but causes no redelivery.
@@ -53,19 +59,22 @@ func (s *Subscription) run() {
 		if next.gap.Reason != 0 {
 			s.handleGap(next.gap)
 		} else {
-			s.handleMessage(next.message)
+			s.handleMessage(next.message, next.arrived)
 		}
 	}
 }
 
-// handleMessage calls Handler.Message within a process span.
-func (s *Subscription) handleMessage(m Message) {
+// handleMessage calls Handler.Message within a process span. The handler's reads count from the message's arrival. If
+// they counted from the call, each message would need its own fence, and a busy topic would overflow its queue.
+func (s *Subscription) handleMessage(m Message, arrived time.Time) {
 	if s.untraced {
 		_ = s.handler.Message(s.ctx, m) // a reloader's handler cannot fail
 		s.bus.counters.delivered.Add(1)
 		return
 	}
-	ctx, process := s.bus.startProcess(s.ctx, &m)
+	ctx, end := s.contextAfter(arrived)
+	defer end()
+	ctx, process := s.bus.startProcess(ctx, &m)
 	var err error
 	defer func() { // deferred, so that it also runs if the handler calls runtime.Goexit
 		process.End(err)
@@ -78,6 +87,15 @@ func (s *Subscription) handleMessage(m Message) {
 		func() { err = usercode.Error(s.handler.Message(ctx, m), nil) },
 		func(ending *usercode.Ending) { err = &panicError{ending} },
 	)
+}
+
+// contextAfter returns the context for a call of the handler, whose reads see every write from before an instant. Call
+// end once the handler has returned.
+func (s *Subscription) contextAfter(at time.Time) (_ context.Context, end func()) {
+	if s.readsNoCache {
+		return s.ctx, func() {}
+	}
+	return causal.Begin(s.ctx, &causal.Event{At: at}), causal.End
 }
 
 // startProcess starts the process span of a message.
@@ -99,8 +117,10 @@ func (s *Subscription) handleGap(gap Gap) {
 			slog.String("gap", gap.String()), slog.Int("more", more))
 	}
 	if s.handler.Gap != nil {
+		ctx, end := s.contextAfter(time.Now()) // not the arrival, because later gaps may have merged into this one
+		defer end()
 		usercode.Catch(
-			func() { s.handler.Gap(s.ctx, gap) },
+			func() { s.handler.Gap(ctx, gap) },
 			func(ending *usercode.Ending) { s.failed(s.ctx, "broadcast: gap handler failed", &panicError{ending}) },
 		)
 	}

@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -43,6 +44,7 @@ type handlerQueue struct {
 // An item is a message, or a gap if gap.Reason is set.
 type item struct {
 	message Message
+	arrived time.Time // when the message was queued
 	gap     Gap
 }
 
@@ -88,7 +90,7 @@ func (q *handlerQueue) pushMessage(m Message) pushResult {
 		lists.Put(&q.newest, m.Origin, q.end())
 	}
 	q.lastMessage = q.end()
-	q.append(item{message: m})
+	q.append(item{message: m, arrived: time.Now()})
 	return accepted
 }
 

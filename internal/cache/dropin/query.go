@@ -36,16 +36,27 @@ const (
 // store.
 func (c *Cache) Query(ctx context.Context, bound time.Duration) Query {
 	now := localcache.Now()
-	call := loadcall.CallOf(ctx)
-	switch {
+	mark := loadcall.MarkOf(ctx)
+	switch call := mark.Call; {
 	case call != nil && call.Inputs != nil:
 		return c.recordedQuery(now, bound, call)
 	case call != nil || bound == 0:
-		bound = readpolicy.Fresh
-	case bound < 0:
-		return Query{Query: readpolicy.Query{Began: now, NotBefore: now.Add(-c.staleness)}}
+		return Query{Query: readpolicy.Query{Began: now, NotBefore: now.Add(-readpolicy.Fresh), Bounded: true}}
 	}
-	return Query{Query: readpolicy.Query{Began: now, NotBefore: now.Add(-bound), Bounded: true}}
+	q := Query{Query: readpolicy.Query{Began: now, NotBefore: now.Add(-c.staleness)}}
+	if bound > 0 {
+		q.NotBefore, q.Bounded = now.Add(-bound), true
+	}
+	q.Follow(mark.NotBefore)
+	return q
+}
+
+// Follow makes the query see every write from before an event, given the NotBefore of its loadcall.Mark. It does
+// nothing for 0.
+func (q *Query) Follow(event localcache.Instant) {
+	if event != 0 && event > q.NotBefore {
+		q.NotBefore, q.Ordered = event, true
+	}
 }
 
 // recordedQuery is Query inside the Compute of a derived value. The query always counts as having its own staleness
@@ -60,7 +71,7 @@ func (c *Cache) recordedQuery(now localcache.Instant, bound time.Duration, call 
 		}
 	}
 	notBefore := max(now.Add(-cmp.Or(bound, readpolicy.Fresh)), call.NotBefore)
-	q.Query = readpolicy.Query{Began: now, NotBefore: notBefore, Bounded: true}
+	q.Query = readpolicy.Query{Began: now, NotBefore: notBefore, Bounded: true, Ordered: true}
 	return q
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
+	"github.com/go-nearcache/nearcache/internal/causal"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -46,30 +47,6 @@ type Staleness struct {
 	Reason error
 }
 
-type callKey struct{}
-
-// running counts the loader calls of the process. While the count is 0, no read can come from a loader, so a hit saves
-// the lookup in its context.
-var running struct {
-	_     [64]byte // padding, so that the counter shares its CPU cache line with no other variable
-	calls atomic.Int64
-	_     [56]byte
-}
-
-// AnyCall reports whether any loader runs. It is cheap enough for the hit path.
-func AnyCall() bool { return running.calls.Load() != 0 }
-
-// CallOf returns the running loader call that a context belongs to, or nil.
-func CallOf(ctx context.Context) *Call {
-	if !AnyCall() {
-		return nil
-	}
-	if call, _ := ctx.Value(callKey{}).(*Call); call != nil && !call.ended.Load() {
-		return call
-	}
-	return nil
-}
-
 // InputsOf returns the set in which a Compute records its reads, or nil if ctx belongs to no Compute.
 func InputsOf(ctx context.Context) *deps.Set {
 	if call := CallOf(ctx); call != nil {
@@ -78,10 +55,6 @@ func InputsOf(ctx context.Context) *deps.Set {
 	return nil
 }
 
-// Outside returns a context whose reads do not count as reads of the enclosing loader. One use is background work, such
-// as a refresh, that a loader's read starts but does not wait for.
-func Outside(ctx context.Context) context.Context { return context.WithValue(ctx, callKey{}, nil) }
-
 // newCall returns a call that has not begun. ctx has the values of the read that needs it.
 func (r *Runner) newCall(ctx context.Context, keys []string) *Call {
 	return &Call{NotBefore: localcache.Now().Add(-readpolicy.Fresh), runner: r, parent: CallOf(ctx), keys: keys}
@@ -89,18 +62,17 @@ func (r *Runner) newCall(ctx context.Context, keys []string) *Call {
 
 // begin returns the context that carries the call. The flights that wait for claims now wait for this call.
 func (c *Call) begin(ctx context.Context, claims []*Claim) context.Context {
-	running.calls.Add(1)
 	waitGraph.Lock()
 	defer waitGraph.Unlock()
 	for _, claim := range claims {
 		claim.call = c
 	}
-	return context.WithValue(ctx, callKey{}, c)
+	return causal.Begin(ctx, c)
 }
 
 // end records that the loader has returned or was abandoned. Later reads with its context count as ordinary reads.
 func (c *Call) end() {
-	running.calls.Add(-1)
+	causal.End()
 	waitGraph.Lock()
 	defer waitGraph.Unlock()
 	c.setWaits(nil)

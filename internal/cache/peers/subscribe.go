@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/causal"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/tracking"
 )
@@ -32,7 +33,7 @@ func (l *Link) Subscribe(ctx context.Context) error {
 // subscribe makes one attempt, which waits for an unavailable broker until ctx ends.
 func (l *Link) subscribe(ctx context.Context) error {
 	handler := broadcast.Handler{Message: l.message, Gap: l.gap, Closed: l.closed}
-	subscription, err := l.Bus.Subscribe(ctx, l.Topic, handler)
+	subscription, err := l.Bus.Subscribe(causal.Exempt(ctx), l.Topic, handler)
 	if err != nil {
 		return fmt.Errorf("nearcache: Options.Bus: %w", err)
 	}

@@ -44,7 +44,7 @@ type Query struct {
 	// not answer.
 	NotBefore localcache.Instant
 	Bounded   bool // the caller chose the bound, so OnDisconnect must not relax it
-	Nested    bool // the read is from a loader, and NotBefore is the loader's start
+	Ordered   bool // the context has a loadcall.Mark, so further reads have the same NotBefore
 	Offline   bool // the read skips Redis: no fence, and no failure in an outage
 	ForWrite  bool // the read is part of a write, so the policy Fail does not apply
 }
@@ -58,8 +58,8 @@ func (q *Query) WantsFence(s *servers.Server, result localcache.Result) bool {
 		return false
 	}
 	bound := q.Began.Sub(q.NotBefore)
-	if q.Nested {
-		bound = Fresh // a fence is worth as much as for Fresh, because it serves all reads of the loader's call
+	if q.Ordered {
+		bound = Fresh // a fence is worth as much as for Fresh, because it serves all reads with that mark
 	}
 	return s.FenceIsPrompt(bound)
 }

@@ -45,7 +45,7 @@ func (e *executor) skipLoad(ctx context.Context, f *flight) bool {
 //  2. The load fails, and stores nothing.
 //  3. The waiting flight finds the key empty, and calls the loader of A.
 func (e *executor) endIfOuterLeft(f *flight) (ended bool) {
-	return e.plan.Nested && f.waited && e.caller.left.Load() && e.end(f, outcome{err: errDropped})
+	return e.plan.nested && f.waited && e.caller.left.Load() && e.end(f, outcome{err: errDropped})
 }
 
 // endIfTooLate ends a flight that has waited for a load in vain, and can no longer call its own loader, as with
