@@ -11,6 +11,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
@@ -120,6 +121,42 @@ func BenchmarkGet(b *testing.B) {
 		_, err := cache.Get(ctx, key)
 		return err
 	})
+}
+
+// While any handler runs, each hit of the process searches its context for the arrival of a message.
+func BenchmarkGetWhileAHandlerRuns(b *testing.B) {
+	for _, reader := range []string{"beside", "inside"} {
+		b.Run(reader, func(b *testing.B) {
+			ctx, ofHandler := b.Context(), blockHandler(b)
+			if reader == "inside" {
+				ctx = ofHandler
+			}
+			client, cache := benchCache(b)
+			measureHits(b, client, stringKey, func(key string) error {
+				_, err := cache.Get(ctx, key)
+				return err
+			})
+		})
+	}
+}
+
+// blockHandler returns the context of a handler that runs until the benchmark ends.
+func blockHandler(b *testing.B) context.Context {
+	network := broadcast.NewNetwork(broadcast.NetworkOptions{})
+	bus, err := broadcast.New(broadcast.Options{Transport: network.Transport()})
+	testutil.Check(b, err)
+	b.Cleanup(func() { testutil.Check(b, bus.Close(context.Background())) })
+	running := make(chan context.Context)
+	_, err = bus.Subscribe(b.Context(), "jobs", broadcast.Handler{
+		Message: func(ctx context.Context, _ broadcast.Message) error {
+			running <- ctx
+			<-ctx.Done()
+			return nil
+		},
+	}, broadcast.ReceiveOwn())
+	testutil.Check(b, err)
+	testutil.Check(b, bus.Publish(b.Context(), broadcast.Message{Topic: "jobs"}))
+	return <-running
 }
 
 func BenchmarkGetFunc(b *testing.B) {
