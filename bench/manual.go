@@ -22,7 +22,7 @@ var excerpts = []struct {
 	{readmeFile, "staleness and speed", (*quoter).stalenessAndSpeed},
 	{"../docs/adopting.md", "build", (*quoter).build},
 	{"../docs/modes.md", "scale", (*quoter).scale},
-	{"../docs/design/values.md", "decoding", (*quoter).decoding},
+	{"../docs/values.md", "decoding", (*quoter).decoding},
 }
 
 // updateManual rewrites all excerpts from the results page, whichever suites have just run.
@@ -220,6 +220,6 @@ func (q *quoter) scale() string {
 
 // decoding quotes what the newest Go does to the time of decoding.
 func (q *quoter) decoding() string {
-	const format = "Decoding a struct from 2 KB of JSON takes [%s the time](../../bench/RESULTS.md#decoding) with %s.\n"
+	const format = "Decoding a struct from 2 KB of JSON takes [%s the time](../bench/RESULTS.md#decoding) with %s.\n"
 	return fmt.Sprintf(format, q.result(decodingSuite, decodingRatioRow), q.result(decodingSuite, decodingVersionsRow))
 }
