@@ -114,7 +114,8 @@ func (s *Subscription) handleGap(gap Gap) {
 		s.bus.options.Logger.LogAttrs(s.ctx, slog.LevelDebug, "broadcast: gap", slog.String("gap", gap.String()))
 	} else if more, ok := s.gaps.allow(); ok {
 		s.bus.options.Logger.LogAttrs(s.ctx, slog.LevelWarn, "broadcast: gap",
-			slog.String("gap", gap.String()), slog.Int("more", more))
+			slog.String("gap", gap.String()), slog.Int("more", more),
+			slog.String("remedy", "let Handler.Gap reload what the lost messages may have changed"))
 	}
 	if s.handler.Gap != nil {
 		ctx, end := s.contextAfter(time.Now()) // not the arrival, because later gaps may have merged into this one
@@ -137,7 +138,8 @@ func (s *Subscription) failed(ctx context.Context, message string, err error, at
 		return
 	}
 	attributes = append(attributes, s.bus.describeFailure(s.Topic(), err)...)
-	attributes = append(attributes, slog.Int("more", more))
+	attributes = append(attributes, slog.Int("more", more),
+		slog.String("remedy", "retry inside the handler, because the bus does not repeat the call"))
 	s.bus.options.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelError, message, attributes...)
 }
 

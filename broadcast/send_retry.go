@@ -216,7 +216,8 @@ func (s *sender) reportEnqueued(finished []*queuedMessage, cause error) {
 		s.bus.options.Logger.LogAttrs(context.Background(), slog.LevelError,
 			"broadcast: enqueued messages were not delivered",
 			slog.String("topic", s.topic), slog.Int("messages", messages),
-			slog.Any("error", cause), slog.Int("more", more))
+			slog.Any("error", cause), slog.Int("more", more),
+			slog.String("remedy", "check the broker, and use Publish where the caller must learn of a loss"))
 	}
 }
 

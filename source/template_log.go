@@ -27,7 +27,8 @@ func logTemplateDeletion(ctx context.Context, logger *slog.Logger, sweep *relay.
 	for mark, cause := range causeMarks {
 		if pattern, ok := strings.CutSuffix(sweep.Pattern, mark); ok {
 			logger.WarnContext(ctx, "nearcache: a table has changed without a trigger, so the relay deletes its keys by pattern",
-				slog.String("pattern", pattern), slog.String("cause", cause))
+				slog.String("pattern", pattern), slog.String("cause", cause),
+				slog.String("remedy", "check nearcache.problems(), and keep other programs' keys out of the pattern"))
 			return
 		}
 	}

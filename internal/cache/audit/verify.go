@@ -93,7 +93,9 @@ func (v *Verify) compare(ctx context.Context, hit readthrough.Hit) {
 		p.Node.Inputs.Invalidate(p.Keys.Full(hit.Key))
 		p.Node.Telemetry.VerificationAge(ctx, p.Keys.Cache, age)
 		v.Verifier.report(ctx, p.Node.Logger, slog.LevelError, "nearcache: L1 served what an invalidation should have evicted; it is evicted now", p.Keys.Full(hit.Key),
-			slog.String("cache", p.Keys.Cache), slog.Duration("held", age), slog.String("redis", cmp.Or(contents[state], "nothing")), slog.Uint64("wrong", wrong))
+			slog.String("cache", p.Keys.Cache), slog.Duration("held", age),
+			slog.String("redis", cmp.Or(contents[state], "nothing")), slog.Uint64("wrong", wrong),
+			slog.String("remedy", "look for a proxy that drops invalidations, or a command such as SWAPDB"))
 	}
 }
 

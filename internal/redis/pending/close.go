@@ -66,7 +66,8 @@ func (q *Queue) logIfClosed() {
 	stats := q.Stats()
 	if lost := stats.Keys + stats.Prefixes; lost > 0 && q.closedLog.Allow(time.Second) {
 		q.config.Logger.Error("nearcache: an invalidation is lost: Close could not deliver it to "+q.config.Destination+
-			", so other nodes may serve an old value until its TTL ends", slog.Int("lost", lost))
+			", so other nodes may serve an old value until its TTL ends", slog.Int("lost", lost),
+			slog.String("remedy", "invalidate the items again, or Clear the caches that copy rows of a database"))
 	}
 }
 

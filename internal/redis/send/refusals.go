@@ -117,9 +117,10 @@ func (r *Refusals) Record(ctx context.Context, operation Operation, key string, 
 	if reply.Is(err, reply.Loading, reply.ClusterDown, reply.MasterDown) {
 		r.config.Logger.LogAttrs(ctx, slog.LevelWarn,
 			"nearcache: Redis is loading its data or lacks a primary, as in a restart or a failover; will try again",
-			attributes...)
+			append(attributes, slog.String("remedy", "if this lasts, check INFO persistence and CLUSTER INFO"))...)
 		return
 	}
+	attributes = append(attributes, slog.String("remedy", "check the server's memory and ACL with nearcache doctor"))
 	r.config.Logger.LogAttrs(ctx, slog.LevelError, "nearcache: "+logMessages[kind.group], attributes...)
 }
 

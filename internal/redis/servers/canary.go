@@ -74,7 +74,8 @@ func (c *canary) test(ctx context.Context, source doubtable) {
 	write := c.writes.begin(ctx, c.key)
 	defer c.writes.end()
 	direct, err := c.write(ctx)
-	p.warnOnce(ctx, &c.logged, "nearcache: the canary cannot be written", s.Node.Address, err)
+	p.warnOnce(ctx, &c.logged, "nearcache: the canary cannot be written: let the user write under the first prefix",
+		s.Node.Address, err)
 	if err != nil || !direct { // not direct: the key's slot has moved to another server
 		return
 	}

@@ -27,7 +27,8 @@ func (t *Tracking) degrade(ctx context.Context, connection uint64, reason error)
 	p.Logger.LogAttrs(ctx, slog.LevelWarn,
 		"nearcache: L1 is degraded: the server sends no invalidations; will try again",
 		slog.String("server", s.Node.Address), slog.String("mode", s.Mode().String()),
-		slog.String("error", reason.Error()))
+		slog.String("error", reason.Error()),
+		slog.String("remedy", "find the cause with nearcache doctor, or set Options.Tracking to RequireBus"))
 }
 
 // promote makes L1 rely on tracking again for a degraded server, after the tracking connection with this number has
