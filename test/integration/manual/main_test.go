@@ -1,5 +1,5 @@
-// Package manual_test keeps the manual true. It generates docs/configuration.md, checks the reference tables against the code, and
-// runs the programs of all pages.
+// Package manual_test keeps the manual true. It checks the reference tables against the code, and runs the programs of
+// all pages.
 package manual_test
 
 import (
