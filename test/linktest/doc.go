@@ -1,2 +1,3 @@
-// Package linktest has tests of the manual: links between its pages lead somewhere, and every page can be found.
+// Package linktest has tests of the manual: links between its pages lead somewhere, every page can be found, and
+// the manual stays within its budget.
 package linktest

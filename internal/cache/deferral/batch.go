@@ -42,6 +42,7 @@ func (b *batch) has(name string) bool {
 
 // inOrder returns the names to send. A large batch takes several commands, between which a reader can rebuild a result
 // from an input that is still old. So it also sends a name at its last mention, if the target allows that.
+// A target allows that if its cache has a loader.
 func (b *batch) inOrder() []string {
 	if len(b.names) <= send.MaxBatchKeys || b.mentions == len(b.names) {
 		return b.names

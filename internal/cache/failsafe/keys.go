@@ -16,7 +16,8 @@ import (
 // KeyTracking configures a store for per-key tracking. Redis then sends invalidations only for keys that the node has
 // read ("registered"), and so none for the extra key ("note") with which Delete tells other nodes to drop a last good
 // value. The store relies on the invalidation of the item's own key instead. That may be a write or a deletion, so the
-// store then checks the tombstone.
+// store then checks the tombstone. It does so too after a reconnect or a slot move, if the prefix is untracked, or if
+// the load was not stored although Redis was up.
 //
 // The store leaves no missing key registered, such as a note or an expired item. Redis removes a key from its tracking
 // table only when the key changes, so missing keys would fill the table.

@@ -11,6 +11,10 @@ import (
 
 // busOnlyStrategy is the strategy of a client that is configured with a bus and no Redis (Node.NoRedis). Each node
 // loads for itself, and L1 caches the result.
+//
+// Some reads then load an item again: a reader in a transaction beside another reader's load, a GetMany whose own
+// loader has read the key, and overlapping strict reads of a tagged item. If two results differ, as they always do with
+// a field such as LoadedAt, the item is evicted.
 var busOnlyStrategy = strategy{
 	rules:       rules{loading: forAllReaders, fillsL1: true},
 	acquire:     (*executor).checkBus,

@@ -28,4 +28,7 @@
 //     outage.go.
 //   - Without Redis, a node derives the generation from the tag and its count of invalidations, so concurrent readers
 //     agree and share loads.
+//
+// Reads are not monotonic within MaxStaleness. A slow load from before InvalidateTag can return the row of a second
+// write, while L1 has cached an older row under the new generation.
 package tags
