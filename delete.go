@@ -17,7 +17,7 @@ import (
 // After your own database write, call [Cache.Invalidate] instead, which never removes the row. Its rules for the
 // context and for failed writes apply to Delete too. In a transaction, use [DeferInvalidations].
 //
-// [wait for them]: https://github.com/go-nearcache/nearcache/blob/main/docs/howto/visible-writes.md
+// [wait for them]: https://github.com/go-nearcache/nearcache/blob/main/docs/reads.md#a-write-that-every-node-sees-at-once
 func (c *Cache[V]) Delete(ctx context.Context, key string) error {
 	return c.core.DeleteMany(ctx, []string{key})
 }

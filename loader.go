@@ -19,7 +19,9 @@ import (
 //
 // If d is below 1 ms, nothing stores the result, and a refresh deletes the value that it would have replaced. The
 // loading node drops its last good value. The result is still shared with the readers that wait for the load, so put
-// the user into the key of a private response.
+// the user into the key of a private response. Readers on other nodes load again, unless d is about 10 ms or more.
+//
+// d counts from when the value is stored, so leave a margin for the rest of the load.
 //
 // A limit belongs to one key of one loader call, and is not stored. Set, Touch and Update ignore it, and so does an
 // outer loader that reads the item. A refresh through Config.Load does not know the limit of a GetFunc's loader.

@@ -33,6 +33,15 @@ const (
 // Nested loads go first, because their outer loads have timeouts and may hold slots too. They leave a share to waiting
 // readers, or a job that reads derived values would fail every direct read of their inputs.
 //
+// A load that waits for a slot holds no lease, and leaves the queue with its last reader. The limit has these costs:
+//
+//   - A load keeps its slot while it takes its lease. So a slow or paused Redis lowers the capacity.
+//   - A GetMany without LoadMany needs a slot for each key, and a loader that reads its own cache needs two.
+//   - In an overload, more reads fail than on a pool if there are very few slots, if batches overlap, if loaders read
+//     several items in turn, or if late loads are not cancelled.
+//   - A nested load's wait counts against its outer load's timeout, and an unlucky one waits that long.
+//   - Queued refreshes can delay those of RefreshInvalidated.
+//
 // For the order within one priority, see ticketQueue.
 type Limiter struct {
 	Max int // 0 means no limit; the cache must then Request no slot

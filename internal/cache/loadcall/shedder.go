@@ -51,7 +51,10 @@ const (
 //  2. Readers time out, but their loads keep their connections, or their places in the pool's queue.
 //  3. Each new load waits behind those orphans, so its reader times out too.
 //
-// The orphans that began first go on, so that slow items still reach the cache. ReaderCounts.mu guards a shedder.
+// The orphans that began first go on, so that slow items still reach the cache. Those that hang keep their places until
+// LoadTimeout. A shedder does not know the readers on other nodes, so one of them may have to load the item again.
+//
+// ReaderCounts.mu guards a shedder.
 type shedder struct {
 	limit int      // how many orphans may run
 	slots *Limiter // orphans leave one of its slots free

@@ -53,7 +53,8 @@ func registered(function any) Unwrap {
 }
 
 // closureOf returns the identity of a function value. It relies on a func variable being one pointer to its closure.
-// Package reflect gives only the address of the code, which closures share.
+// Package reflect gives only the address of the code, which closures share. If that stops working, Update treats the
+// codec like the user's own.
 func closureOf(function any) (closure *byte, address uintptr) {
 	variable := addressOf(reflect.ValueOf(function))
 	closure = *(**byte)(variable.UnsafePointer())
