@@ -65,7 +65,7 @@ type committedCache interface {
 }
 
 // recipes are the ways to write that survive the faults of this test. They come from docs/guide.md#writes,
-// docs/write-through.md and docs/postgres.md.
+// docs/calls.md#write-through and docs/postgres.md.
 func recipes() []recipe {
 	return []recipe{
 		{name: "delete", change: func(ctx context.Context, c *commits, cache committedCache, item int) error {

@@ -10,15 +10,15 @@ import (
 )
 
 func TestBadDays(t *testing.T) {
-	testBadDays(t, "folder_test.go", "runDays", onFiles, declaration(t, "docs/lists.md", "func newTenantUsers("),
-		declaration(t, "docs/calls.md", "type Login "), declaration(t, "docs/howto/visible-writes.md", "const "))
+	testBadDays(t, "folder_test.go", "runDays", onFiles, declaration(t, "docs/keys.md", "func newTenantUsers("),
+		declaration(t, "docs/calls.md", "type Login "), declaration(t, "docs/reads.md", "const "))
 }
 
 // scripts/test-full leaves this test to the nightly run, because of its name.
 func TestBadDaysOnDatabases(t *testing.T) {
 	testBadDays(t, "sql_test.go", "runDaysWithPool", onDatabases,
-		declaration(t, "docs/lists.md", "func newOrders("), declaration(t, "docs/guide.md", "func serveUser("),
-		declaration(t, "docs/howto/visible-writes.md", "const "))
+		declaration(t, "docs/keys.md", "func newOrders("), declaration(t, "docs/guide.md", "func serveUser("),
+		declaration(t, "docs/reads.md", "const "))
 }
 
 // testBadDays appends the writing blocks for some sources to a file in testdata/badday, and runs their recipes.
@@ -58,17 +58,12 @@ func declaration(t *testing.T, page, beginning string) string {
 	return ""
 }
 
-// declarations returns the block as top-level code. Of a whole file, it returns only the marked function.
+// declarations returns the block as top-level code.
 func (b writingBlock) declarations(t *testing.T) string {
 	t.Helper()
 	code := b.code(t)
-	switch {
-	case b.wrapper != "":
-		return "func " + b.wrapper + " {\n" + code + usesOfVariables(t, code) + "return\n}\n"
-	case mainPackage.MatchString(code):
-		_, rest, _ := strings.Cut(code, b.marker)
-		body, _, _ := strings.Cut(rest, "\n}\n")
-		return b.marker + body + "\n}\n"
+	if b.wrapper == "" {
+		return code
 	}
-	return code
+	return "func " + b.wrapper + " {\n" + code + usesOfVariables(t, code) + "return\n}\n"
 }

@@ -71,13 +71,15 @@ func programsOf(page, text string) (programs []program) {
 // snippetPages has, for each file in testdata, the pages whose Go blocks are compiled with that file.
 var snippetPages = map[string][]string{
 	"guide": {
-		"guide", "calls", "derived", "expiry", "keys", "lists", "loaders", "messages", "mirrors", "observability",
-		"operations", "reads", "removing", "values", "write-through", "writes", "design/loaders",
-		"howto/binlog", "howto/credentials", "howto/hot-keys", "howto/probes", "howto/secrets", "howto/serverless",
-		"howto/transactions", "howto/visible-writes",
+		"guide", "calls", "derived", "expiry", "keys", "loaders", "messages", "observability", "operations", "postgres",
+		"reads", "removing", "secrets", "servers", "values", "writes",
 	},
-	"adopting": {"adopting", "drop-in", "modes", "transports", "design/drop-in"},
+	"adopting": {"adopting", "drop-in", "modes"},
 }
+
+// compiledElsewhere matches the blocks of those pages that need other declarations. Package aftercommit in
+// test/services runs the blocks for GORM, and source/postgres the installation of the triggers.
+var compiledElsewhere = regexp.MustCompile(`func (inORM|moveTeam)\(|postgres\.Install\(`)
 
 // snippetSource appends the Go blocks of some pages to their file in testdata, which declares the names that they use.
 // A block consists of either declarations or statements, and may begin with imports. Statements that set config are
@@ -89,7 +91,8 @@ func snippetSource(t *testing.T, name string) string {
 		for _, code := range matches("(?s)```go\n(.*?)```", read(t, "docs/"+page+".md")) {
 			switch {
 			case page == "guide" && isTest(code): // TestGuideAlone runs it
-			case strings.HasPrefix(code, "func clientOptions("): // lists.md tells its reader to add this prefix
+			case compiledElsewhere.MatchString(code):
+			case strings.HasPrefix(code, "func clientOptions("): // keys.md tells its reader to add this prefix
 				parts = append(parts, strings.Replace(code, `{"user:"}`, `{"user:", "orders:"}`, 1))
 			case strings.HasPrefix(code, "import ("):
 				imports, declarations, _ := strings.Cut(code, "\n)\n")
@@ -159,19 +162,16 @@ func TestPrograms(t *testing.T) {
 		programs = append(programs, programsOf(page, read(t, page))...)
 	}
 	if len(programs) < 2 {
-		t.Fatalf("found %d programs, but the README and the tutorial have one each", len(programs))
+		t.Fatalf("found %d programs, but the README and testing.md have one each", len(programs))
 	}
 	programs = append(programs, readmeMessage(t))
 	module, commands := newModule(t), []string{}
-	collectors := make(map[string]*collector)
 	for _, p := range programs {
-		collectors[p.name] = startCollector(t)
 		address := redistest.Start(t, redistest.Config{}).Addr()
 		check(t, os.Mkdir(filepath.Join(module, p.name), 0o700))
 		check(t, os.WriteFile(filepath.Join(module, p.name, "patient.go"), []byte(patientOpen), 0o600))
 		for name, code := range p.files {
 			code = strings.NewReplacer("127.0.0.1:6379", address, "localhost:6379", address, "nearcache.Open(", "openPatiently(").Replace(code)
-			code = strings.ReplaceAll(code, jaeger, collectors[p.name].URL)
 			check(t, os.WriteFile(filepath.Join(module, p.name, name), []byte(code), 0o600))
 			if strings.Contains(code, "\nfunc main() {") { // the others are only tests, which their console blocks compile
 				commands = append(commands, "./"+p.name)
@@ -186,9 +186,6 @@ func TestPrograms(t *testing.T) {
 			folder, binary := filepath.Join(module, p.name), filepath.Join(binaries, p.name)
 			if p.console != "" {
 				replay(t, folder, binary, p.console)
-				if p.name == "docs-tutorial" {
-					collectors[p.name].wantTutorialTrace(t)
-				}
 				return
 			}
 			if got := start(t, folder, binary).wait(t); p.prints != "" && got != p.prints {
@@ -229,29 +226,21 @@ func goCommand(t *testing.T, folder, verb string, arguments ...string) string {
 	return string(output)
 }
 
-// replay runs the commands of console blocks. A command with output under it keeps running, and all later output belongs to it.
-// The lines must appear in order, among any others.
+// replay runs the commands of console blocks. The lines under a command must appear in order, among any others.
 func replay(t *testing.T, folder, binary, console string) {
 	t.Helper()
 	var running *process
-	lines := strings.Split(strings.TrimSpace(console), "\n")
-	for i, line := range lines {
-		command, isCommand := strings.CutPrefix(line, "$ ")
-		switch arguments, runs := strings.CutPrefix(command, "go run ."); {
+	for line := range strings.SplitSeq(strings.TrimSpace(console), "\n") {
+		switch command, isCommand := strings.CutPrefix(line, "$ "); {
 		case line == "": // between blocks
 		case !isCommand:
 			running.expect(t, line)
-		case command == "go mod tidy": // the workspace has all dependencies
 		case command == "go test":
 			goCommand(t, folder, "test", "-vet=off", "-c", "-o", binary+".test")
 			// With several threads, a synctest bubble can crash the race detector: see package virtualtime.
 			running = start(t, folder, binary+".test", "-test.cpu=1")
-		case !runs:
-			t.Fatalf("the test cannot run %q", command)
-		case i+1 < len(lines) && lines[i+1] != "" && !strings.HasPrefix(lines[i+1], "$ "):
-			running = start(t, folder, binary, strings.Fields(arguments)...)
 		default:
-			start(t, folder, binary, strings.Fields(arguments)...).wait(t)
+			t.Fatalf("the test cannot run %q", command)
 		}
 	}
 }

@@ -3,52 +3,10 @@
 package manual_test
 
 import (
-	"io"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
-
-	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
-
-// jaeger is the address to which the tutorial sends its spans.
-const jaeger = "http://127.0.0.1:4318"
-
-// A collector takes the place of Jaeger.
-type collector struct {
-	*httptest.Server
-
-	mu       sync.Mutex
-	exported []byte
-}
-
-func startCollector(t *testing.T) *collector {
-	t.Helper()
-	c := new(collector)
-	c.Server = httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		spans, _ := io.ReadAll(r.Body) // a check of exported notices missing spans
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.exported = append(c.exported, spans...)
-	}))
-	t.Cleanup(c.Close)
-	return c
-}
-
-// wantTutorialTrace waits for the service and the spans that the tutorial shows.
-func (c *collector) wantTutorialTrace(t *testing.T) {
-	t.Helper()
-	for _, text := range []string{"service.name", "demo", "get users", "PIPELINE", "SET", "load users", "EVALSHA"} {
-		testutil.Eventually(t, "the collector has "+text, func() bool {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			return strings.Contains(string(c.exported), text)
-		})
-	}
-}
 
 // readmeMessage inserts the code of the README's section "A message" into testdata/readme.go.
 func readmeMessage(t *testing.T) program {

@@ -42,7 +42,7 @@ func testPages(t *testing.T, group string, tests ...string) {
 	t.Helper()
 	files := map[string]string{"main.go": snippetSource(t, group)}
 	for _, page := range snippetPages[group] {
-		files[filepath.Base(page)+".md"] = read(t, "docs/"+page+".md")
+		files[page+".md"] = read(t, "docs/"+page+".md")
 	}
 	for _, name := range tests {
 		files[name] = read(t, "test/integration/manual/testdata/"+name)

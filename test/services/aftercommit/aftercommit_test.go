@@ -21,17 +21,18 @@ func TestPageHasTheTestedCode(t *testing.T) {
 	source, err := os.ReadFile("recipe_test.go")
 	harness.Check(t, err)
 	var blocks []string
-	for _, name := range []string{"docs/guide.md", "docs/howto/gorm.md"} {
+	tested := regexp.MustCompile(`func (rename|inORM|moveTeam)\(`)
+	for _, name := range []string{"docs/guide.md", "docs/writes.md"} {
 		page, err := os.ReadFile("../../../" + name)
 		harness.Check(t, err)
 		for _, match := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllSubmatch(page, -1) {
-			if code := string(match[1]); name == "docs/howto/gorm.md" || strings.HasPrefix(code, "func rename(") {
+			if code := string(match[1]); tested.MatchString(code) {
 				blocks = append(blocks, code)
 			}
 		}
 	}
-	if len(blocks) == 0 || !strings.HasSuffix(string(source), strings.Join(blocks, "\n")) {
-		t.Error("recipe_test.go must end with the guide's rename and the Go blocks of docs/howto/gorm.md")
+	if len(blocks) != 3 || !strings.HasSuffix(string(source), strings.Join(blocks, "\n")) {
+		t.Error("recipe_test.go must end with the guide's rename and the two blocks of docs/writes.md#gorm")
 	}
 }
 

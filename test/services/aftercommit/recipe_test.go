@@ -1,4 +1,4 @@
-// Package aftercommit_test runs the guide's rename and the code of docs/howto/gorm.md on PostgreSQL and MariaDB.
+// Package aftercommit_test runs the guide's rename and the code of docs/writes.md#gorm on PostgreSQL and MariaDB.
 // This file holds those Go blocks, and the names that they use.
 package aftercommit_test
 

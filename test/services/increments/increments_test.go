@@ -1,4 +1,4 @@
-// Package increments_test follows the advice of docs/write-through.md for updates in transactions, on PostgreSQL and
+// Package increments_test follows the advice of docs/calls.md for updates in transactions, on PostgreSQL and
 // Redis.
 package increments_test
 

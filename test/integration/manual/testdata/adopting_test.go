@@ -1,5 +1,5 @@
 // TestAdopting runs these tests beside adopting.go and the Go blocks of docs/adopting.md. They follow the section
-// "Replacing your own Pub/Sub invalidation" in virtual time. The last tests run the fallback of docs/design/drop-in.md,
+// "Replacing your own Pub/Sub invalidation" in virtual time. The last tests run the fallback of docs/drop-in.md,
 // and the config with a fresh and a stale time.
 package main
 

@@ -115,7 +115,7 @@ func wantFigures(t *testing.T, label string, row *hotRow) {
 		row.staleness.Seconds() * 1000,
 	}
 	fmt.Printf("| %s | %.1f | %.1f %% | %.0f ms |\n", label, got[0], got[1], got[2])
-	_, cells, _ := strings.Cut(string(must(os.ReadFile("hot-keys.md"))), "| "+label+" |")
+	_, cells, _ := strings.Cut(string(must(os.ReadFile("expiry.md"))), "| "+label+" |")
 	var want [3]float64
 	if _, err := fmt.Sscanf(cells, " %f | %f %% | %f ms |", &want[0], &want[1], &want[2]); err != nil {
 		t.Fatalf("the page has no figures for %s: %v", label, err)

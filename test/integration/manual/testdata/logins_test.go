@@ -1,4 +1,4 @@
-// TestGuide runs these tests of calls.md, howto/visible-writes.md and howto/probes.md. To see the figures:
+// TestGuide runs these tests of calls.md, reads.md and the probes of operations.md. To see the figures:
 //
 //	go test -tags full -v -run TestGuide ./test/integration/manual
 package main
@@ -134,7 +134,7 @@ func TestRevokeFailsUntilRedisHasTheDeletion(t *testing.T) {
 	})
 }
 
-// measureLogins runs the workload of visible-writes.md, and returns the columns of its table.
+// measureLogins runs the workload of reads.md, and returns the columns of its table.
 func measureLogins(t *testing.T, bound time.Duration, read ...nearcache.ReadOption) (figures [2]float64) {
 	const nodes, tokens, readsPerSecond, readsPerWrite, seconds = 3, 100, 300, 100, 20
 	redis := harness.StartMemory(t)
@@ -177,7 +177,7 @@ func measureLogins(t *testing.T, bound time.Duration, read ...nearcache.ReadOpti
 
 // Goroutines that wake at the same instant run in any order, so a figure may be off by 5 %, and by its rounding.
 func TestCostOfVisibleWrites(t *testing.T) {
-	page := string(must(os.ReadFile("visible-writes.md")))
+	page := string(must(os.ReadFile("reads.md")))
 	for label, way := range map[string]struct {
 		bound time.Duration
 		read  []nearcache.ReadOption

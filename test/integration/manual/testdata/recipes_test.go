@@ -301,7 +301,7 @@ func TestTenantsLoadByTypedKeys(t *testing.T) {
 	}
 }
 
-// docs/howto/binlog.md says so for the rows that a cascade deletes.
+// docs/postgres.md says so for the rows that a cascade deletes.
 func TestRedisKeyOfATagInvalidatesItsItems(t *testing.T) {
 	client = newTestClient(t)
 	var pages source[[]Order]

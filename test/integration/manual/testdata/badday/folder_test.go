@@ -19,32 +19,29 @@ import (
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
-type (
-	Database struct{ Folder string }
-	UserID   struct {
-		Tenant string
-		Number int64
-	}
-)
+type UserID struct {
+	Tenant string
+	Number int64
+}
 
 var (
-	database   Database
+	userFolder string
 	db         binlogSource
 	publishKey func(ctx context.Context, id string) error
 )
 
 func loadTenantUser(ctx context.Context, _ UserID) (User, error) { return queryUser(ctx, id) }
 
-func userFile() string { return filepath.Join(database.Folder, id+".txt") }
+func userFile() string { return filepath.Join(userFolder, id+".txt") }
 
 func queryUser(context.Context, string) (User, error) {
 	name, err := os.ReadFile(userFile())
 	return User{Name: string(name)}, err
 }
 
-// folder keeps the user in a file, as the tutorial does.
+// folder keeps the user in a file.
 func folder(t *testing.T) func(*world) source {
-	database.Folder = t.TempDir()
+	userFolder = t.TempDir()
 	rename := func(name string) error { return os.WriteFile(userFile(), []byte(name), 0o600) }
 	return func(w *world) source {
 		testutil.Check(w, rename(oldName))
@@ -69,13 +66,6 @@ func (w *world) withoutCommit(block func(context.Context) error) func(context.Co
 		}
 		return block(ctx)
 	}
-}
-
-func tutorialRename(w *world) recipe {
-	w.openUsers()
-	return recipe{want: "new", promise: hidesOutage, run: w.withoutCommit(func(ctx context.Context) error {
-		return Rename(ctx, database, users, id, "new")
-	})}
 }
 
 func tag(w *world) recipe {

@@ -1,4 +1,4 @@
-// This file tests the two sections of docs/howto/secrets.md about changing an encryption key.
+// This file tests the two sections of docs/secrets.md about changing an encryption key.
 package main
 
 import (

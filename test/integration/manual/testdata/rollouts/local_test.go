@@ -1,5 +1,5 @@
 // This file tests "Keeping a cache out of Redis" and "Moving a running cache out of Redis" in
-// docs/howto/secrets.md.
+// docs/secrets.md.
 package main
 
 import (
