@@ -4,7 +4,7 @@
 //	go run .                                               prints the tables
 //	go run . -only bound                                   only the staleness bound of RequireBus
 //	go run . -systems pubsub,gossip -phase 1s
-//	go run . -docs ../../docs/design -details RESULTS.md   also writes the tables
+//	go run . -details RESULTS.md                           also writes the tables
 //
 // It exits with 1 if a required figure of the bound is missed.
 //
@@ -39,9 +39,9 @@ var (
 )
 
 type options struct {
-	only, docs, details string
-	names               []string // nil: all
-	phase               time.Duration
+	only, details string
+	names         []string // nil: all
+	phase         time.Duration
 }
 
 func main() {
@@ -57,7 +57,6 @@ func main() {
 	})
 	flag.StringVar(&o.only, "only", "", `run one part: "speed", or "bound" for RequireBus`)
 	flag.DurationVar(&o.phase, "phase", 3*time.Second, "how long each measurement lasts, at least 100ms")
-	flag.StringVar(&o.docs, "docs", "", "the directory of bus.md, which gets the short tables")
 	flag.StringVar(&o.details, "details", "", "the Markdown file that gets all tables")
 	flag.Parse()
 	if o.phase < 100*time.Millisecond || flag.NArg() > 0 || !slices.Contains([]string{"", speedPart, boundPart}, o.only) {
@@ -110,11 +109,8 @@ func runPart[R any](
 	if fmt.Println(r.details); err != nil {
 		return results, err
 	}
-	if o.docs != "" {
-		err = r.writeDocs(o.docs)
-	}
 	if o.details != "" {
-		err = errors.Join(err, replace(o.details, part, r.details))
+		err = replace(o.details, part, r.details)
 	}
 	return results, err
 }

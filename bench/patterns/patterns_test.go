@@ -36,13 +36,12 @@ func TestSystems(t *testing.T) {
 	report := reportSpeed(results)
 	t.Log("\n" + report.details)
 
-	directory := t.TempDir()
-	document := filepath.Join(directory, "bus.md")
+	document := filepath.Join(t.TempDir(), "RESULTS.md")
 	const old = "before\n<!-- measured: make patterns, speed -->\nold\n<!-- end -->\nafter\n"
 	if err := os.WriteFile(document, []byte(old), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := report.writeDocs(directory); err != nil {
+	if err := replace(document, report.part, report.details); err != nil {
 		t.Fatal(err)
 	}
 	content, err := os.ReadFile(document)

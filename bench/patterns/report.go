@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"math"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -15,19 +14,18 @@ import (
 type column[R any] struct {
 	heading string
 	cell    func(R) string
-	inDocs  bool // the manual's short table has it too
 }
 
 // unknown is the cell of what does not apply, or cannot be measured.
 const unknown = "–"
 
 var speedColumns = []column[result]{
-	{"transport", func(r result) string { return r.name }, true},
-	{"write to read elsewhere", func(r result) string { return duration(r.latency.Median()) }, true},
-	{"p99", func(r result) string { return duration(r.latency.Quantile(0.99)) }, false},
-	{"writes/s", func(r result) string { return measure.Grouped(r.writes) }, true},
-	{"bytes/write", func(r result) string { return measure.Grouped(r.bytes) }, true},
-	{"broker CPU/write", func(r result) string { return when(r.cpuKnown, measure.Round(r.cpu).String()) }, false},
+	{"transport", func(r result) string { return r.name }},
+	{"write to read elsewhere", func(r result) string { return duration(r.latency.Median()) }},
+	{"p99", func(r result) string { return duration(r.latency.Quantile(0.99)) }},
+	{"writes/s", func(r result) string { return measure.Grouped(r.writes) }},
+	{"bytes/write", func(r result) string { return measure.Grouped(r.bytes) }},
+	{"broker CPU/write", func(r result) string { return when(r.cpuKnown, measure.Round(r.cpu).String()) }},
 }
 
 // An episode is one row of the table of faults.
@@ -48,14 +46,14 @@ var episodeColumns = []column[episode]{
 }
 
 var boundColumns = []column[boundResult]{
-	{"transport", func(r boundResult) string { return r.name }, true},
-	{"stalest read, default", func(r boundResult) string { return duration(r.unbounded.stale) }, true},
-	{"stalest read, `RequireBus`", func(r boundResult) string { return duration(r.total().stale) }, true},
-	{"reads beyond the bound", func(r boundResult) string { return fmt.Sprint(r.total().beyond) }, false},
-	{"round trips of `Fence`", func(r boundResult) string { return when(r.wired, fmt.Sprint(r.fenceTrips)) }, true},
-	{"idle requests, 100 nodes against 10", func(r boundResult) string { return when(r.wired, fmt.Sprintf("%.1f×", r.growth().requests)) }, false},
-	{"idle deliveries, 100 nodes against 10", func(r boundResult) string { return when(r.wired, fmt.Sprintf("%.1f×", r.growth().received)) }, false},
-	{"idle requests/s of a node", func(r boundResult) string { return when(r.wired, fmt.Sprintf("%.1f", r.idleLarge.requests/largeFleet)) }, false},
+	{"transport", func(r boundResult) string { return r.name }},
+	{"stalest read, default", func(r boundResult) string { return duration(r.unbounded.stale) }},
+	{"stalest read, `RequireBus`", func(r boundResult) string { return duration(r.total().stale) }},
+	{"reads beyond the bound", func(r boundResult) string { return fmt.Sprint(r.total().beyond) }},
+	{"round trips of `Fence`", func(r boundResult) string { return when(r.wired, fmt.Sprint(r.fenceTrips)) }},
+	{"idle requests, 100 nodes against 10", func(r boundResult) string { return when(r.wired, fmt.Sprintf("%.1f×", r.growth().requests)) }},
+	{"idle deliveries, 100 nodes against 10", func(r boundResult) string { return when(r.wired, fmt.Sprintf("%.1f×", r.growth().received)) }},
+	{"idle requests/s of a node", func(r boundResult) string { return when(r.wired, fmt.Sprintf("%.1f", r.idleLarge.requests/largeFleet)) }},
 }
 
 var boundEpisodeColumns = []column[episode]{
@@ -94,14 +92,9 @@ func table[R any](columns []column[R], rows []R) string {
 	return b.String()
 }
 
-func shortTable[R any](columns []column[R], rows []R) string {
-	return table(lists.Filter(columns, func(c column[R]) bool { return c.inDocs }), rows)
-}
-
 // A report is what one part of the run has measured.
 type report struct {
-	part           string
-	short, details string
+	part, details string
 }
 
 func reportSpeed(results []result) report {
@@ -112,7 +105,7 @@ func reportSpeed(results []result) report {
 			episodes = append(episodes, episode{r.name, "restart", *r.restart})
 		}
 	}
-	return report{speedPart, shortTable(speedColumns, results), table(speedColumns, results) + "\n" + table(episodeColumns, episodes)}
+	return report{speedPart, table(speedColumns, results) + "\n" + table(episodeColumns, episodes)}
 }
 
 func reportBound(results []boundResult) report {
@@ -120,12 +113,7 @@ func reportBound(results []boundResult) report {
 	for _, r := range results {
 		episodes = append(episodes, r.episodes...)
 	}
-	return report{part: boundPart, short: shortTable(boundColumns, results), details: table(boundColumns, results) + "\n" + table(boundEpisodeColumns, episodes)}
-}
-
-// writeDocs writes the short table into the manual.
-func (r report) writeDocs(directory string) error {
-	return replace(filepath.Join(directory, "bus.md"), r.part, r.short)
+	return report{part: boundPart, details: table(boundColumns, results) + "\n" + table(boundEpisodeColumns, episodes)}
 }
 
 func replace(document, part, tables string) error {
