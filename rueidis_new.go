@@ -65,13 +65,21 @@ import (
 //   - With DisableCache, a replica or a proxy that hangs up on CLIENT TRACKING delays the start. NewRueidis then
 //     returns the result of rueidis.NewClient after Dialer.Timeout.
 //   - The first read of a key does not always fill L1. See
-//     https://github.com/go-nearcache/nearcache/blob/main/docs/design/drop-in.md#what-l1-caches
+//     https://github.com/go-nearcache/nearcache/blob/main/docs/drop-in.md#what-l1-caches
 //   - A hit does not return its command to rueidis's pool. Pin a frequent command to avoid the allocation.
 //   - Outside a cluster and Sentinel, subscriptions share one further connection, so that their handlers can read. Up
 //     to 1,024 messages or 1 MiB wait in memory while a handler works on the previous messages.
 //   - With a version of rueidis that nearcache does not know, DoCache caches nothing, and OnInvalidations gets nil for
 //     each change. Typed caches and package goredis still hit. Health.Reason reports the version once the program has
 //     this client.
+//
+// # Limits shared with rueidis
+//
+//   - On a stalled cluster or with Sentinel, a write can wait beyond its deadline, behind hundreds of calls without a
+//     deadline or a key. A redirected write can wait for Dialer.Timeout.
+//   - With AlwaysPipelining, Dedicated can outlast its deadline while Redis hangs, after a blocking command.
+//   - On a cluster or with Sentinel, a handler of Receive that calls Do can hang in a burst of messages. Pass that work
+//     to another goroutine.
 //
 // The manual describes the [order of reads], and the [workloads that seldom hit].
 //

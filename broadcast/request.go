@@ -34,6 +34,10 @@ type Replies struct {
 // A bus knows the subscribers only while it subscribes to the topic itself. If it knows none that would reply,
 // Request waits until ctx ends. Each reply travels to all nodes that make requests on the topic.
 //
+// A subscriber also handles a request whose sender has stopped waiting, so limit how many run at once. With
+// synchronized clocks, a handler may ignore a request that changes nothing, once its Time is older than half the
+// sender's timeout.
+//
 // The errors are those of [Bus.Publish] and [Bus.Subscribe].
 func (b *Bus) Request(ctx context.Context, m Message) (Replies, error) {
 	if ctx.Done() == nil {

@@ -1,6 +1,6 @@
 package broadcast_test
 
-// These tests show the limits of heavy traffic in docs/messages.md#limits, and their remedies.
+// These tests show the limits of heavy traffic in docs/messages.md, and their remedies.
 
 import (
 	"context"

@@ -43,5 +43,5 @@
 // Only the publisher's next message or heartbeat reveals these losses; a fence can miss them. So a loss stays
 // unreported if the publisher has exited, or has stopped its heartbeats after a minute without using the topic.
 //
-// [transports]: https://github.com/go-nearcache/nearcache/blob/main/docs/transports.md
+// [transports]: https://github.com/go-nearcache/nearcache/blob/main/docs/messages.md#choosing-a-transport
 package natsbus

@@ -67,5 +67,5 @@
 //
 // The transports need RabbitMQ 3.10 or later. Streams need the feature flag stream_queue, which every new broker has.
 //
-// [transports]: https://github.com/go-nearcache/nearcache/blob/main/docs/transports.md
+// [transports]: https://github.com/go-nearcache/nearcache/blob/main/docs/messages.md#choosing-a-transport
 package rabbitmq

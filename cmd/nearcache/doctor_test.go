@@ -151,9 +151,10 @@ func words(line string) (all []string) {
 // Each right of the manual is tried. Taken from a user who has all others, it is the one that is named.
 func TestDoctorNamesEachRight(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/acl.md")
+	page, err := os.ReadFile("../../docs/servers.md")
 	check(t, err)
-	table, _, _ := strings.Cut(string(page), "\nWith Sentinel")
+	_, table, _ := strings.Cut(string(page), "\n## ACL permissions\n")
+	table, _, _ = strings.Cut(table, "\nWith Sentinel")
 	var documented []string
 	for line := range strings.Lines(table) {
 		if strings.HasPrefix(line, "| `") && !strings.Contains(line, "ReadNodeSelector") {
@@ -173,7 +174,7 @@ func TestDoctorNamesEachRight(t *testing.T) {
 	}
 	slices.Sort(tried)
 	if !slices.Equal(documented, tried) {
-		t.Errorf("docs/acl.md has the rights\n%q, and doctor tries\n%q", documented, tried)
+		t.Errorf("docs/servers.md has the rights\n%q, and doctor tries\n%q", documented, tried)
 	}
 
 	s, _ := start(t, redistest.Config{})

@@ -32,7 +32,7 @@ const (
 	onlyLog   = "optional, but ACL LOG gets entries"
 )
 
-// rights are the ACL permissions that doctor checks. They match the table in docs/acl.md.
+// rights are the ACL permissions that doctor checks. They match the table in docs/servers.md#acl-permissions.
 var rights = []right{
 	{name: "client|tracking", command: "CLIENT TRACKING OFF", without: noLink, level: problem},
 	{name: "role", command: "ROLE", fallbacks: []string{"INFO replication", "PING"}, without: noLink, level: problem},

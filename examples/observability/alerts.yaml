@@ -235,7 +235,7 @@ groups:
             Config.Shadow compares some hits with the loader. A writer changes the source without an invalidation.
           action: >-
             Find the writer: the log has "nearcache: L1 serves what the source no longer holds", with the cache and, with Shadow.LogKeys, the key. Each
-            writer must delete the key after it has committed: see docs/operations.md, "Missing invalidations".
+            writer must delete the key after it has committed: see docs/limits.md#missed-invalidations.
 
       - alert: NearcacheUndecodable
         expr: sum by (job, nearcache_cache) (increase(nearcache_value_undecodable_total[5m])) > 0

@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/source"
 )
 
-// watchOrders is the line of docs/postgres.md#lists.
+// watchOrders is the line of docs/postgres.md#spelling-of-keys.
 const watchOrders = `SELECT nearcache.watch('orders', 'order:{id}', 'orders:tag:customer:{customer}')`
 
 func TestTriggerInvalidatesListsOnACluster(t *testing.T) {

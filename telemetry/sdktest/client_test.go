@@ -901,7 +901,7 @@ func TestEveryDocumentedMetricIsRecorded(t *testing.T) {
 	busTests, err := os.ReadFile("bus_test.go")
 	check(t, err)
 	tests = append(tests, busTests...)
-	guide, err := os.ReadFile("../../docs/metrics.md")
+	guide, err := os.ReadFile("../../docs/observability.md")
 	check(t, err)
 	names := regexp.MustCompile(`(?m)^//\t([a-z.]+)\*?\s+(?:counter|updowncounter|gauge|histogram)`).FindAllStringSubmatch(string(documentation), -1)
 	if len(names) < 20 {
@@ -912,7 +912,7 @@ func TestEveryDocumentedMetricIsRecorded(t *testing.T) {
 			t.Errorf("%s is documented, and no real client is seen to record it", name[1])
 		}
 		if !strings.Contains(string(guide), "`"+name[1]+"`") {
-			t.Errorf("docs/metrics.md does not say what %s means", name[1])
+			t.Errorf("docs/observability.md does not say what %s means", name[1])
 		}
 	}
 }

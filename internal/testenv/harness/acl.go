@@ -11,12 +11,14 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-// Rights reads the first table of docs/acl.md: what a user needs, and what it may do without. What is for clusters is left out.
+// Rights reads the first table of docs/servers.md#acl-permissions: what a user needs, and what it may do without.
+// What is for clusters is left out.
 func Rights(t *testing.T) (needed, optional []string) {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/acl.md")
+	page, err := os.ReadFile("../../../docs/servers.md")
 	Check(t, err)
-	section, _, _ := strings.Cut(string(page), "\n## ")
+	_, section, _ := strings.Cut(string(page), "\n## ACL permissions\n")
+	section, _, _ = strings.Cut(section, "\n#")
 	for line := range strings.Lines(section) {
 		if !strings.HasPrefix(line, "| `") || strings.Contains(line, "cluster") {
 			continue

@@ -219,7 +219,7 @@ func textBlock(t *testing.T, page, section string) string {
 // redis-cli executes each line of its input, so a command that the page wraps would create a user with too few permissions.
 func TestTheManualsACLCommandCanBePasted(t *testing.T) {
 	t.Parallel()
-	command := textBlock(t, "acl.md", "ACL permissions")
+	command := textBlock(t, "servers.md", "ACL permissions")
 	program, err := exec.LookPath("redis-cli")
 	if err != nil {
 		program = "valkey-cli"
@@ -248,9 +248,9 @@ func TestTheManualsACLCommandCanBePasted(t *testing.T) {
 // The user of the manual's command gets the additions for a bus on Redis Pub/Sub.
 func TestTheManualsACLSufficesForAReloader(t *testing.T) {
 	t.Parallel()
-	additions := textBlock(t, "messages.md", "ACL permissions")
+	additions := textBlock(t, "servers.md", "Permissions for Pub/Sub")
 	server := redistest.Start(t, redistest.Config{})
-	server.Do(t, strings.Fields(textBlock(t, "acl.md", "ACL permissions")+" "+additions)...)
+	server.Do(t, strings.Fields(textBlock(t, "servers.md", "ACL permissions")+" "+additions)...)
 	redis := OptionsFor(server).Redis
 	redis.Username, redis.Password = "node", "password"
 	transport, err := broadcast.NewRedisPubSub(broadcast.RedisOptions{Client: redis})
@@ -271,8 +271,8 @@ func TestTheManualsACLSufficesForAReloader(t *testing.T) {
 // The user of the manual's command loses +client|tracking, and gets the additions for RequireBus on Redis Streams.
 func TestTheManualsACLSufficesForRequireBus(t *testing.T) {
 	t.Parallel()
-	usual := strings.NewReplacer("~user:*", "~"+Prefix+"*", "+client|tracking ", "").Replace(textBlock(t, "acl.md", "ACL permissions"))
-	command := strings.Fields(usual + textBlock(t, "transports.md", "The bound on a bus"))
+	usual := strings.NewReplacer("~user:*", "~"+Prefix+"*", "+client|tracking ", "").Replace(textBlock(t, "servers.md", "ACL permissions"))
+	command := strings.Fields(usual + textBlock(t, "servers.md", "Permissions for Streams"))
 	for name, start := range map[string]func(*testing.T) *redistest.Server{
 		"one server": func(t *testing.T) *redistest.Server { return redistest.Start(t, redistest.Config{}) },
 		"cluster": func(t *testing.T) *redistest.Server {

@@ -18,7 +18,7 @@ func TestMetricTables(t *testing.T) {
 			recorded = append(recorded, matches(`(?:[cC]ounter|[gG]auge|[hH]istogram)\("([a-z._]+)"`, read(t, name))...)
 		}
 	}
-	sameNames(t, "docs/metrics.md", entries(read(t, "docs/metrics.md")), recorded)
+	sameNames(t, "docs/observability.md", entries(section(t, "docs/observability.md", "Metrics")), recorded)
 }
 
 func TestErrorTable(t *testing.T) {
@@ -74,14 +74,14 @@ func listedVersions(table string) map[string]string {
 
 func TestVersionTable(t *testing.T) {
 	t.Parallel()
-	versions := section(t, "docs/design/servers.md", "Versions")
+	versions := section(t, "docs/servers.md", "Versions")
 	list := exec.Command("scripts/matrix")
 	list.Dir = root
 	list.Env = append(list.Environ(), "VERSIONS=list")
 	output, err := list.Output()
 	check(t, err)
 	tested := strings.Fields(string(output))
-	sameNames(t, "docs/design/servers.md", listedVersions(versions), tested)
+	sameNames(t, "docs/servers.md", listedVersions(versions), tested)
 
 	oldest := strings.TrimPrefix(tested[0], "redis-")
 	product := productFiles(t)
@@ -102,7 +102,7 @@ func TestVersionTable(t *testing.T) {
 	}
 	for _, comparison := range special {
 		if version := strings.Join(matches(`(\d+)`, comparison), "."); !strings.Contains(versions, "**Redis "+version+"**") {
-			t.Errorf("the code treats Redis %s specially, and docs/design/servers.md does not say how it differs", version)
+			t.Errorf("the code treats Redis %s specially, and docs/servers.md does not say how it differs", version)
 		}
 	}
 }

@@ -13,7 +13,7 @@ func TestTheURLsMeanWhatTheirLabelsSay(t *testing.T) {
 		addresses                          int
 		password, sentinelPassword, master string
 	}
-	page := read(t, "docs/operations.md")
+	page := read(t, "docs/servers.md")
 	for label, want := range map[string]meaning{
 		"one server": {addresses: 1, password: "PASSWORD"},
 		"a cluster":  {addresses: 2, password: "PASSWORD"},

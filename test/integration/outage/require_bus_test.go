@@ -187,7 +187,7 @@ func TestRequireBusDerivedValues(t *testing.T) {
 	})
 }
 
-// docs/design/bus.md#the-message-of-a-write describes this message.
+// docs/modes.md#writes-of-other-programs describes this message.
 func TestRequireBusHearsAnotherProgram(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		f := newBoundedFleet(StartRedis(t))

@@ -10,7 +10,7 @@ import (
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-// docs/design/costs.md#fetches explains these numbers. Each fetch sends one PTTL, and nothing else does.
+// bench/README.md#the-cost-of-a-reload explains these numbers. Each fetch sends one PTTL, and nothing else does.
 func TestFetchesOfAReloadOnThreeNodes(t *testing.T) {
 	t.Parallel()
 	const queryTime = 10 * roundTripTime

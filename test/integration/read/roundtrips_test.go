@@ -82,7 +82,7 @@ func loadKeys(_ context.Context, keys []string) (map[string]string, error) {
 	return items, nil
 }
 
-// Loopback hides round trips from the benchmarks. docs/design/costs.md#round-trips shows these numbers.
+// Loopback hides round trips from the benchmarks. docs/modes.md#round-trips shows these numbers.
 func TestRoundTrips(t *testing.T) {
 	t.Parallel()
 	everyTag := []string{"a/0", "b/0", "c/0", "d/0", "e/0"}

@@ -212,7 +212,7 @@ func TestFollowsTheReplicaThatIsRead(t *testing.T) {
 	Want(t, n.Cache, "k", "fenced")
 }
 
-// The rights that docs/operations.md has suffice to follow replicas.
+// The rights that docs/servers.md has suffice to follow replicas.
 func TestLeastRightsToFollow(t *testing.T) {
 	t.Parallel()
 	needed, _ := Rights(t)
