@@ -15,7 +15,7 @@
 // A full Redis refuses SET, so a script then writes both keys beyond maxmemory. One tombstone for the whole cache can
 // replace those of its keys. Writers log the TTLs of their tombstones, so the check also notices a tombstone that may
 // have expired. A BypassRedis read cannot check, so it gets no last good value. With per-key tracking, Redis sends no
-// invalidation for a note: see [KeyTracking].
+// invalidation for a note: see [KeyTracking]. With RequireBus, the node checks the tombstone of every value.
 //
 // A lagging replica still holds the deleted value. So after the note's invalidation, the node reads the key from the
 // primary until the replica catches up. For the tombstone check, a value from a replica counts as being as old as the

@@ -12,7 +12,7 @@ import (
 // A large value must stay off the shared connections. Every command behind it would wait for its transfer. If a reply
 // exceeds the server's output buffer limit, Redis also closes the connection, and the writes in flight on it fail.
 // If all exclusive connections are busy, a batch or a large value waits for a quarter of its timeout, and then shares
-// one. A lone read or deletion shares one at once.
+// one. A lone read or deletion shares one at once. So does a large write after a failed dial.
 
 const (
 	largeValueBytes = maxBatchBytes // a larger value, read or written, makes expectsLarge true
