@@ -119,6 +119,28 @@ func TestDoctorOfAUserWithoutRights(t *testing.T) {
 	}
 }
 
+func TestDoctorSaysWhenTheACLNeedsTheList(t *testing.T) {
+	s, _ := start(t, redistest.Config{Users: []string{"some on >hunter2 ~user:* +@all", "all on >hunter2 ~* +@all"}})
+	env := environment{"COLUMNS": "500", "REDISCLI_AUTH": "hunter2"}
+	for _, test := range []struct {
+		user      string
+		flags     []string
+		code      int
+		needsList bool
+	}{
+		{"some", nil, exitProblem, true},
+		{"some", []string{"-prefix", "user:"}, exitFine, true},
+		{"all", nil, exitFine, false},
+		{"all", []string{"-prefix", "user:"}, exitFine, false},
+	} {
+		arguments := append([]string{"doctor", "redis://" + test.user + "@" + s.Addr()}, test.flags...)
+		code, out, _ := called(t, bounded(t), env, arguments...)
+		if code != test.code || strings.Contains(out, "must set Options.Prefixes") != test.needsList {
+			t.Errorf("%q: exit code %d:\n%s", arguments, code, out)
+		}
+	}
+}
+
 func TestDoctorOfAUserWithoutDangerousCommands(t *testing.T) {
 	s, _ := start(t, redistest.Config{Users: []string{"node on >hunter2 ~* +@all -@dangerous"}})
 	if !s.Version().AtLeast(7, 0) {

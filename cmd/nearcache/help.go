@@ -11,7 +11,7 @@ import (
 const doctorHelp = `
 Run doctor with the URL and the prefixes of your services. It checks the ACL, the settings, the
 invalidations and the tracking table of each primary. Then it opens a client and writes as a
-service would.
+service would. Without -prefix, it acts as a service without Options.Prefixes.
 
 A "problem" sets exit code 1, and a "note" is advice. doctor changes no setting, and its keys
 expire within a minute. Each step may take 10 s.

@@ -27,7 +27,7 @@ func (e *examination) library(ctx context.Context, nodes []primary) {
 		}
 	}
 	began := time.Now()
-	client, err := openQuietly(ctx, nearcache.Options{Redis: e.option, Prefixes: e.prefixes, RemoteTimeout: patience})
+	client, err := openQuietly(ctx, nearcache.Options{Redis: e.option, Prefixes: e.listed(), RemoteTimeout: patience})
 	if err != nil {
 		say("open", problem, "nearcache.Open fails: "+e.secrets.Redact(err).Error())
 		if errors.Is(err, nearcache.ErrNoTracking) {
@@ -58,7 +58,7 @@ func (e *examination) library(ctx context.Context, nodes []primary) {
 	}
 	say("pushes", note, text+". The network or the server is slow, and reads will wait for it: raise Options.MaxStaleness")
 	// doctor's own timeouts are long. The server is slow, so check that Open also succeeds with a service's defaults.
-	if hasty, err := openQuietly(ctx, nearcache.Options{Redis: e.option, Prefixes: e.prefixes}); err != nil {
+	if hasty, err := openQuietly(ctx, nearcache.Options{Redis: e.option, Prefixes: e.listed()}); err != nil {
 		say("open", problem, fmt.Sprintf("nearcache.Open fails with the default timeouts: raise Options.RemoteTimeout: %v", e.secrets.Redact(err)))
 	} else {
 		closeClient(ctx, hasty)

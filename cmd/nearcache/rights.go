@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
 // A right is the ACL permission for a command that the library sends.
@@ -121,6 +122,19 @@ func (s *server) permissions() {
 	s.judge(b)
 }
 
+// testWrite tries the write with which Open tests tracking if Options.Prefixes is empty. Without -prefix, permissions
+// has tried it already.
+func (s *server) testWrite() {
+	if s.guessed {
+		return
+	}
+	err := do(s.ctx, s.client, "SET", servers.TestPrefix+doctorKeys+rand.Text(), "nobody", "PX", "1000").Error()
+	if reply.Is(err, reply.KeyDenied) {
+		s.say("prefix", note, fmt.Sprintf("services must set Options.Prefixes. Without that list, nearcache.Open "+
+			"fails, because the user %s may not write under %s", s.user(), servers.TestPrefix))
+	}
+}
+
 // runs reports whether a command succeeds.
 func (s *server) runs(command string) bool {
 	return do(s.ctx, s.client, strings.Fields(command)...).Error() == nil
@@ -159,7 +173,8 @@ func (s *server) judge(b barrier) {
 	text := fmt.Sprintf("the user %s may not %s", s.user(), strings.Join(may, "; nor "))
 	closed := append(b.prefixes, b.unseen...)
 	if s.guessed && len(closed) > 0 {
-		text += ". Name the prefixes of your services with -prefix, and doctor adds them to the rule"
+		text += ". With key patterns, services must set Options.Prefixes. " +
+			"Name those prefixes with -prefix, and doctor adds them to the rule"
 	} else {
 		for _, prefix := range closed {
 			rule = append(rule, keyRule(prefix))
