@@ -129,6 +129,9 @@ var guarantees = []guarantee{
 	// counter.go
 	{name: "no increment is lost", class: wrongAnswer, ofWhole: checkCounter},
 
+	// late_caches.go
+	{name: "a late cache gets its invalidations", class: wrongAnswer, ofWhole: checkLateCaches},
+
 	// transfers.go
 	{name: "each transfer moves one unit", class: wrongAnswer, ofWhole: checkTransfers},
 

@@ -185,6 +185,10 @@ var mutants = map[string]mutant{
 		scenario{options: []string{"Store and Remove"}, steps: []step{{do: invalidate}}},
 		func(h *history, _ []*read) { h.increments[1].value-- },
 	},
+	"a late cache gets its invalidations": {
+		scenario{options: []string{"late caches"}, steps: []step{{do: cutLink, lasts: 50 * ms}}},
+		func(h *history, _ []*read) { h.lateReads[0].read = "older" },
+	},
 	"each transfer moves one unit": {
 		scenario{options: []string{"Store and Remove"}, steps: []step{{do: invalidate}}},
 		func(h *history, _ []*read) {

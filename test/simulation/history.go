@@ -43,6 +43,7 @@ type history struct {
 	items         map[item]*timeline
 	commands      [][]sent // by node
 	mirrorFetches []mirrorFetch
+	lateReads     []lateRead
 	stats         []nearcache.Stats // by node, at the end; nil if a node did not start
 	leaks         []string
 	harmed        []bystander // at the end

@@ -32,6 +32,9 @@ type node struct {
 	mirror    atomic.Pointer[watchedMirror]
 	counter   counter
 	reopening atomic.Bool
+
+	handshakes chan struct{} // unbuffered: see noteHandshake
+	lateCaches atomic.Int64  // how many the node has made
 }
 
 // A cache is a Cache or a Tagged, possibly behind a Keyed.
@@ -59,14 +62,16 @@ type methods interface {
 
 func (w *world) openNode(id int) (err error) {
 	n := &node{id: id, route: w.redisServer.NewRoute(), busRoute: &busRoute{latency: w.latency}}
+	n.handshakes = make(chan struct{})
 	w.fleet = append(w.fleet, n)
 	n.route.SetLatency(w.latency)
 	n.route.Observe(func(command []string) {
 		w.noteMirrorFetch(id, command)
-		// The mirror reads its keys in the background, and the counter has its own client.
+		n.noteHandshake(command)
+		// The mirror and the late caches read their keys in the background, and the counter has its own client.
 		if !strings.Contains("HELLO CLIENT CLUSTER INFO ROLE PING", command[0]) &&
 			!slices.ContainsFunc(command, func(arg string) bool {
-				return strings.HasPrefix(arg, prefixOf(mirrored)) || strings.HasPrefix(arg, counterPrefix)
+				return strings.HasPrefix(arg, prefixOf(mirrored)) || strings.HasPrefix(arg, counterPrefix) || isLateKey(arg)
 			}) {
 			w.record(func(now moment) {
 				w.h.commands[id] = append(w.h.commands[id], sent{now, storesMarker(command)})

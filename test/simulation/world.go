@@ -49,6 +49,7 @@ type stage struct {
 	callers       sync.WaitGroup
 	activeCallers atomic.Int64
 	events        sync.WaitGroup
+	lateCaches    sync.WaitGroup // they end with ctx
 }
 
 // patience is how long calls may take to return, and nodes to recover, after the last fault has ended.
@@ -159,6 +160,7 @@ func (w *world) play(steps []step) {
 			w.startRollout(s)
 		default:
 			w.events.Go(func() { w.happen(s) })
+			w.startLateCaches(s)
 		}
 		synctest.Wait()
 	}
@@ -246,6 +248,7 @@ func await(condition func() bool) bool {
 // close ends everything, and records what is left.
 func (w *world) close() {
 	w.callers.Wait()
+	w.lateCaches.Wait()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	var leaks []string

@@ -95,6 +95,7 @@ var featureOptions = []string{
 	"write order",
 	"RequireKeyTracking", "RequireBus", "FailSafe", "Tagged", "SourceLag", "ServeStale", "derived", "mirror", "session",
 	"nested loader", "transaction", "NoMarkers", "failover", "LoadPerCall", "DetachedRefresh", "own loaders", "rollout",
+	"late caches",
 }
 
 // option returns the first feature in the fault's name or file, or "". The search skips the seeds without it.
