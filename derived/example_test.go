@@ -20,7 +20,7 @@ import (
 func connect(ctx context.Context) (client *nearcache.Client, prefix string) {
 	redis := rueidis.ClientOption{InitAddress: []string{cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")}}
 	prefix = "example:" + rand.Text() + ":"
-	return must(nearcache.Open(ctx, nearcache.Options{Redis: redis, Prefixes: []string{prefix}})), prefix
+	return must(nearcache.Open(ctx, nearcache.Options{Redis: redis})), prefix
 }
 
 func check(err error) {

@@ -11,8 +11,7 @@ import (
 
 func ExampleRedis() {
 	ctx := context.Background()
-	options := nearcache.Options{Prefixes: []string{"session:"}}
-	options.Redis = embedded.Redis(embedded.Options{}) // in place of the address of a server
+	options := nearcache.Options{Redis: embedded.Redis(embedded.Options{})} // in place of the address of a server
 	client, err := nearcache.Open(ctx, options)
 	if err != nil {
 		log.Fatal(err)

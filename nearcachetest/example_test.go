@@ -93,7 +93,7 @@ func ExampleRedis() {
 	inTest(func(t testing.TB) {
 		redis := nearcachetest.NewRedis(t)
 		newNode := func() *nearcache.Tagged[string] {
-			client := redis.NewClient(t, nearcache.Options{Prefixes: []string{"stock:"}})
+			client := redis.NewClient(t, nearcache.Options{})
 			stock, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "stock", Prefix: "stock:"},
 				func(key string) []string { return []string{"fruit"} })
 			if err != nil {
@@ -168,7 +168,7 @@ func plainClient(t testing.TB) rueidis.Client {
 
 // openNames opens a node whose connections go through faults.
 func openNames(t testing.TB, faults *nearcachetest.Faults) (*nearcache.Client, *nearcache.Cache[string]) {
-	options := nearcache.Options{Redis: redisOption(), Prefixes: []string{"example:name:"}}
+	options := nearcache.Options{Redis: redisOption()}
 	options.Redis.DialCtxFn = faults.Dial
 	client, err := nearcache.Open(t.Context(), options)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 // openCarts opens a client with a cache of shopping carts, on the server in REDIS_ADDR or a local Redis.
 func openCarts(ctx context.Context) (*nearcache.Client, *nearcache.Cache[string]) {
 	redis := rueidis.ClientOption{InitAddress: []string{cmp.Or(os.Getenv("REDIS_ADDR"), "127.0.0.1:6379")}}
-	client, err := nearcache.Open(ctx, nearcache.Options{Redis: redis, Prefixes: []string{"example:cart:"}})
+	client, err := nearcache.Open(ctx, nearcache.Options{Redis: redis})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -56,7 +56,6 @@ func TestMessageOvertakesInvalidation(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		f, redis, faults := newFleet(t), nearcachetest.NewRedis(t), nearcachetest.NewFaults(t)
 		newCache := func(options nearcache.Options) *nearcache.Cache[Settings] {
-			options.Prefixes = []string{"settings:"}
 			cache, err := nearcache.New(redis.NewClient(t, options), nearcache.Config[Settings]{
 				Name: "settings", Prefix: "settings:",
 				Load: func(ctx context.Context, _ string) (Settings, error) { return f.db.load(ctx) },

@@ -36,7 +36,6 @@ func run(ctx context.Context, address string, out io.Writer) (err error) {
 	prefix := "derived:" + rand.Text() + ":" // no other program's
 	client, err := nearcache.Open(ctx, nearcache.Options{
 		Redis:         server.Redis,
-		Prefixes:      []string{prefix},
 		RemoteTimeout: 5 * time.Second, // a demo may share a busy machine with its Redis; the default is 1 s
 	})
 	if err != nil {

@@ -244,7 +244,7 @@ func (busyDatabase) save(context.Context, Airport) error {
 func TestSaveWithoutAConnectionInvalidatesNothing(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		db := busyDatabase{fileDatabase{t.TempDir()}}
-		client := nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{Prefixes: []string{prefix}})
+		client := nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{})
 		airports, err := newAirportCache(client, db)
 		testutil.Check(t, err)
 		testutil.Check(t, airports.Set(t.Context(), "SIN", Airport{Name: "cached"}))
@@ -276,7 +276,7 @@ func TestLateCommitInvalidates(t *testing.T) {
 		request, hangUp := context.WithCancel(t.Context())
 		defer hangUp()
 		db := lateDatabase{fileDatabase{t.TempDir()}, hangUp}
-		client := nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{Prefixes: []string{prefix}})
+		client := nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{})
 		airports, err := newAirportCache(client, db)
 		testutil.Check(t, err)
 		wantName := func(want string) {

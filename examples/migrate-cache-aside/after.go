@@ -17,7 +17,6 @@ func open(ctx context.Context, url string) (client *nearcache.Client, err error)
 	} else if options, err = nearcache.ParseURL(url); err != nil {
 		return nil, err
 	}
-	options.Prefixes = []string{userPrefix}
 	return nearcache.Open(ctx, options)
 }
 

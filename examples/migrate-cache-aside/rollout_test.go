@@ -48,7 +48,7 @@ func (f *fleet) replace(i int, r release) {
 		return
 	}
 	options := harness.OptionsFor(f.redis)
-	options.Prefixes = []string{userPrefix}
+	options.Prefixes = nil
 	f.clients[i] = harness.Open(f.T, options)
 	instance, err := newNearCache(f.clients[i], f.db, r == noMarkers)
 	harness.Check(f, err)

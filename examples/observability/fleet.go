@@ -39,7 +39,6 @@ func openFleet(ctx context.Context, redis rueidis.ClientOption, p *providers, lo
 func openNode(ctx context.Context, name string, redis rueidis.ClientOption, p *providers, logger *slog.Logger) (*node, error) {
 	client, err := nearcache.Open(ctx, nearcache.Options{
 		Redis:          redis,
-		Prefixes:       []string{prefix},
 		Name:           name, // tells the two apart: processes of their own would all be "default"
 		MeterProvider:  p.meter,
 		TracerProvider: p.tracer,

@@ -32,8 +32,8 @@ func openNode(ctx context.Context, redis rueidis.ClientOption, pool *pgxpool.Poo
 	}()
 	n.client, err = nearcache.Open(ctx, nearcache.Options{
 		Redis:         redis,
-		Prefixes:      []string{prefix},
-		RemoteTimeout: 5 * time.Second, // a demo may share a busy machine with its Redis; the default is 1 s
+		Prefixes:      []string{prefix}, // the keys that the relay may delete
+		RemoteTimeout: 5 * time.Second,  // a demo may share a busy machine with its Redis; the default is 1 s
 	})
 	if err != nil {
 		return n, err

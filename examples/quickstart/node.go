@@ -37,8 +37,7 @@ func openNode(
 ) (*node, error) {
 	redis.ClientName = clientName(name) // shown by CLIENT LIST
 	client, err := nearcache.Open(ctx, nearcache.Options{
-		Redis:    redis,
-		Prefixes: []string{prefix}, // what Redis announces to this node
+		Redis: redis,
 
 		TracerProvider: tracing,
 		Logger:         silent,

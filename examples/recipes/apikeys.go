@@ -42,7 +42,7 @@ type Auth struct {
 	users *nearcache.Cache[User]
 }
 
-// NewAuth needs "auth:" in Options.Prefixes. FailSafe and ServeStale must stay off, because they could serve a revoked key.
+// NewAuth makes the caches. FailSafe and ServeStale must stay off, because they could serve a revoked key.
 func NewAuth(client *nearcache.Client, db Database) (*Auth, error) {
 	const ttl = time.Minute // a revoked key works for at most this long if Redis loses the deletion in a failover or a restart
 	// A failed write invalidates even if it got no connection. So both caches together must leave room in the pool.

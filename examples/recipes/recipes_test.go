@@ -86,7 +86,7 @@ func testRevocations(t *testing.T, fault func(*nearcachetest.Faults)) {
 	}
 	db.keys[Hash("d1")] = Key{User: "deleted"}
 	redis, faults := nearcachetest.NewRedis(t), nearcachetest.NewFaults(t)
-	options := nearcache.Options{Prefixes: []string{"auth:"}, MaxStaleness: time.Second}
+	options := nearcache.Options{MaxStaleness: time.Second}
 	admin, err := NewAuth(redis.NewClient(t, options), db)
 	check(t, err)
 	options.Redis.DialCtxFn = faults.Dial
@@ -144,7 +144,7 @@ func (db lostReply) IncrementGeneration(ctx context.Context, id string) error {
 }
 
 func TestFailedRevocationInvalidates(t *testing.T) {
-	auth, err := NewAuth(nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{Prefixes: []string{"auth:"}}), lostReply{&database{
+	auth, err := NewAuth(nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{}), lostReply{&database{
 		keys:  map[string]Key{Hash("a1"): {User: "ada"}, Hash("g1"): {User: "grace"}},
 		users: map[string]User{"ada": {Permissions: []string{"read"}}, "grace": {Permissions: []string{"read"}}},
 	}})
@@ -176,7 +176,7 @@ func TestETagFollowsTheInputs(t *testing.T) {
 		redis := nearcachetest.NewRedis(t)
 		var names, prices *nearcache.Cache[string] // of the last node
 		newNode := func() http.Handler {
-			client := redis.NewClient(t, nearcache.Options{Prefixes: []string{"shop:"}})
+			client := redis.NewClient(t, nearcache.Options{})
 			names, prices = newStrings(t, client, "name"), newStrings(t, client, "price")
 			handler, err := NewProductHandler(client, names, prices)
 			check(t, err)
@@ -243,7 +243,7 @@ func TestTokensAreRenewed(t *testing.T) {
 	}))
 	defer service.Close()
 
-	options := nearcache.Options{Redis: server.Option, Prefixes: []string{"shop:"}, RemoteTimeout: 30 * time.Second, MaxStaleness: time.Minute}
+	options := nearcache.Options{Redis: server.Option, RemoteTimeout: 30 * time.Second, MaxStaleness: time.Minute}
 	options.Redis.AuthCredentialsFn = TokenCredentials(service.Client(), service.URL, "node")
 	client, err := nearcache.Open(ctx, options)
 	check(t, err)

@@ -34,7 +34,6 @@ func main() {
 
 	options, err := nearcache.ParseURL(redisURL())
 	check(err)
-	options.Prefixes = []string{"tracing:"}
 	client, err := nearcache.Open(ctx, options)
 	check(err)
 	defer client.Close(ctx)
