@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -114,6 +115,7 @@ func (m *mirror) count(e *entry, sign int) {
 	}
 	if e.volatile {
 		m.volatile += sign
+		m.volatileAt = time.Now()
 	}
 }
 

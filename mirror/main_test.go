@@ -59,6 +59,8 @@ func open(t *testing.T, client *nearcache.Client, adjust ...func(*config)) *mirr
 
 func staleFor(d time.Duration) func(*config) { return func(c *config) { c.StaleLimit = d } }
 
+func allowLoss(c *config) { c.AllowLoss = true }
+
 // do runs a command inside the server, so no time passes.
 func (f *fixture) do(command string, args ...string) {
 	f.t.Helper()

@@ -2,15 +2,11 @@ package mirror
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/node"
-	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
@@ -31,8 +27,8 @@ type Stats struct {
 type status struct {
 	failure  error // the error of the last read that failed
 	failedAt localcache.Instant
-	volatile int // present keys with a TTL
-	stats    Stats
+	exposure
+	stats Stats
 }
 
 // Stats returns the current statistics. It does not use the network.
@@ -93,7 +89,8 @@ func (m *mirror) snapshot() telemetry.MirrorSnapshot {
 
 // health is the mirror's part of Client.Health.
 func (m *mirror) health() (h node.MirrorHealth) {
-	stats, evicts := m.currentStats(), m.evictingPolicy()
+	stats := m.currentStats()
+	h.Warning = m.evictionWarning()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	bound, whole := m.node.MaxStaleness, m.coverage.whole()
@@ -107,34 +104,5 @@ func (m *mirror) health() (h node.MirrorHealth) {
 	case m.broken != nil || stats.Err != nil && stats.Age > bound:
 		h.Failure = fmt.Sprintf("the mirror %q is out of sync: %v", m.keys.Cache, stats.Err)
 	}
-	if evicts != "" {
-		h.Warning = fmt.Sprintf("Redis can evict keys of the mirror %q under the maxmemory-policy %s, and they then read as absent: %s", m.keys.Cache, evicts, evictionRemedy)
-	}
 	return h
-}
-
-const evictionRemedy = "use noeviction, or a volatile policy and keys without a TTL"
-
-// evictingPolicy returns a maxmemory-policy under which a primary can evict a key of the mirror, or "".
-func (m *mirror) evictingPolicy() string {
-	if m.node.Embedded != nil { // an embedded store never evicts the keys of an open mirror
-		return ""
-	}
-	var volatile bool
-	m.locked(func() { volatile = m.volatile > 0 })
-	for _, s := range m.keyRange.primaries() {
-		if policy := m.node.Touch.Eviction(s); strings.HasPrefix(policy, "allkeys-") || volatile && strings.HasPrefix(policy, "volatile-") {
-			return policy
-		}
-	}
-	return ""
-}
-
-// warnOfEviction logs each evicting policy once. Only run calls it.
-func (m *mirror) warnOfEviction(ctx context.Context) {
-	if policy := m.evictingPolicy(); policy != "" && policy != m.loop.loggedPolicy {
-		m.loop.loggedPolicy = policy
-		m.node.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelWarn, "nearcache: Redis can evict the keys of a mirror, which then read as absent: "+evictionRemedy,
-			slog.String("mirror", m.keys.Cache), slog.String("policy", policy))
-	}
 }

@@ -32,7 +32,7 @@ func TestANodeServesOnlyOnceItsMirrorHasLoaded(t *testing.T) {
 		f.client = Open(t, options)
 		StringCache(t, f.client, Always("loaded"))
 		f.wantServing(true)
-		f.Mirror = open(t, f.client)
+		f.Mirror = open(t, f.client, allowLoss)
 		f.wantServing(false)
 
 		f.redis.Server.Disable("SCAN")
@@ -145,7 +145,7 @@ func TestAnEvictionPolicyThatCanLoseAKeyIsReported(t *testing.T) {
 			options.Logger = log.Logger()
 			client := Open(t, options)
 			named := func(name string) *mirror.Mirror[string] {
-				return open(t, client, func(c *config) { c.Name, c.Prefix = name, Prefix+name+":" })
+				return open(t, client, func(c *config) { c.Name, c.Prefix = name, Prefix+name+":" }, allowLoss)
 			}
 			reported := func(name string) func() bool {
 				return func() bool {

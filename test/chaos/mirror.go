@@ -23,7 +23,10 @@ type watcher struct {
 
 // openMirror mirrors the class of that name, and starts its watcher.
 func (n *node) openMirror(ctx context.Context) (err error) {
-	n.mirror, err = mirror.New(ctx, n.client, mirror.Config[*item]{Name: "mirror", Prefix: mirrored.prefix(), Codec: rig.Codec, StaleLimit: n.StaleLimit})
+	n.mirror, err = mirror.New(ctx, n.client, mirror.Config[*item]{
+		Name: "mirror", Prefix: mirrored.prefix(), Codec: rig.Codec, StaleLimit: n.StaleLimit,
+		AllowLoss: true, // a fault may have set an allkeys policy
+	})
 	if err != nil {
 		return err
 	}

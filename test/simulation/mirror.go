@@ -35,6 +35,7 @@ type watchedMirror struct {
 func (w *world) openMirror(n *node) error {
 	config := mirror.Config[value]{
 		Name: "mirror", Prefix: prefixOf(mirrored), Codec: w.config.Codec, Version: w.config.Version, MaxBytes: mirrorBytes, StaleLimit: w.mirrorStaleLimit,
+		AllowLoss: true, // a cache with a loader writes the keys, and the checks expect its deletions
 	}
 	for began := time.Now(); ; time.Sleep(retryDelay) {
 		opened, err := mirror.New(w.ctx, n.client, config)

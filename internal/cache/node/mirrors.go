@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +19,7 @@ import (
 // cache and with other mirrors, so it is not in the Directory. Of its functions, only Close may block.
 type Mirror struct {
 	Name, Prefix string
+	AllowsLoss   bool
 
 	Changed func(full string, own bool)    // own means that this node is the writer
 	Fenced  func(began localcache.Instant) // later reads must see every write from before this instant
@@ -27,6 +29,16 @@ type Mirror struct {
 	Close   func(context.Context) error
 
 	release func() // lets the embedded store evict the keys again; nil without one
+}
+
+// checkCache returns an error if the mirror has all keys of a cache that deletes them because readers can load them.
+func (m *Mirror) checkCache(c *Cache) error {
+	if m.AllowsLoss || !c.LoaderInfo.Reloads || !strings.HasPrefix(c.Prefix, m.Prefix) {
+		return nil
+	}
+	return fmt.Errorf("nearcache: the mirror %q has the keys of the cache %q, which has a loader and so deletes keys "+
+		"whose rows still exist: give them separate prefixes, or set AllowLoss in the mirror's Config "+
+		"if such keys may read as absent", m.Name, c.Name)
 }
 
 // A MirrorHealth is what a mirror contributes to Client.Health.

@@ -119,7 +119,7 @@ func (r *Reporter) Run(ctx context.Context, pool *servers.Pool) {
 		keys := r.nextRound()
 		_ = servers.Split(keys, pool.Owners(keys), func(s *servers.Server, _ []int, part []string) error {
 			if policy := policies[s]; policy != nil && policy.ByUse && !r.touch(ctx, s.Send, part) {
-				*policy = Policy{Nodes: policy.Nodes, name: policy.name, expires: time.Now().Add(refusalTTL)}
+				*policy = Policy{Nodes: policy.Nodes, Eviction: policy.Eviction, expires: time.Now().Add(refusalTTL)}
 			}
 			return nil
 		})
@@ -146,9 +146,8 @@ func (r *Reporter) policyOf(s *servers.Server) Policy {
 	return Policy{}
 }
 
-// Eviction returns the maxmemory-policy that Run has last read from a server. It is empty if that is unknown, or there
-// is no maxmemory.
-func (r *Reporter) Eviction(s *servers.Server) string { return r.policyOf(s).name }
+// Eviction returns what Run has last read from a server, or the zero Eviction.
+func (r *Reporter) Eviction(s *servers.Server) Eviction { return r.policyOf(s).Eviction }
 
 // Nodes returns how many nodes used a server when Run last asked. It returns a guess until the server has answered.
 func (r *Reporter) Nodes(s *servers.Server) int { return cmp.Or(r.policyOf(s).Nodes, assumedNodes) }

@@ -54,7 +54,7 @@ func wantNoRoom[V any](
 func TestAppendReachesNoOtherReader(t *testing.T) {
 	RunVirtual(t, "behind a pointer of the default codec", func(t *testing.T) {
 		client := Open(t, OptionsFor(StartMemory(t)))
-		mirrored, err := mirror.New(t.Context(), client, mirror.Config[*role]{Name: "mirrored", Prefix: Prefix})
+		mirrored, err := mirror.New(t.Context(), client, mirror.Config[*role]{Name: "mirrored", Prefix: Prefix, AllowLoss: true})
 		Check(t, err)
 		permissions := func(r *role) []string { return r.Permissions }
 		wantNoRoom(t, NewCache(t, client, nearcache.Config[*role]{Load: loadRole}).Get, permissions)
@@ -71,7 +71,9 @@ func TestAppendReachesNoOtherReader(t *testing.T) {
 		}
 		client := Open(t, OptionsFor(StartMemory(t)))
 		withoutRedis := nearcachetest.NewClient(t, nearcache.Options{Bus: new(broadcast.Bus)})
-		mirrored, err := mirror.New(t.Context(), client, mirror.Config[role]{Name: "mirrored", Prefix: Prefix, Codec: codec})
+		mirrored, err := mirror.New(t.Context(), client, mirror.Config[role]{
+			Name: "mirrored", Prefix: Prefix, Codec: codec, AllowLoss: true,
+		})
 		Check(t, err)
 		computed, err := derived.New(client, derived.Config[string, role]{Name: "computed", Compute: load})
 		Check(t, err)

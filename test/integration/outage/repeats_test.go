@@ -154,45 +154,6 @@ func TestASparedWriteKeepsTheTombstoneOfForget(t *testing.T) {
 	})
 }
 
-func TestAMirrorBesideALoaderWarnsOnce(t *testing.T) {
-	t.Parallel()
-	const warning = "a mirror shares keys with a cache that has a loader"
-	cases := []struct {
-		name, cache, mirror string
-		loads               bool
-		want                int
-	}{
-		{"one prefix", "a:", "a:", true, 1},
-		{"an inner mirror", "a:", "a:b:", true, 1},
-		{"an inner cache", "a:b:", "a:", true, 1},
-		{"other prefixes", "a:", "b:", true, 0},
-		{"no loader", "a:", "a:", false, 0},
-	}
-	for _, c := range cases {
-		for _, first := range []string{"cache", "mirror"} {
-			RunVirtual(t, c.name+", first the "+first, func(t *testing.T) {
-				f := newFailoverFleet(t)
-				config := f.writeThrough()
-				config.Prefix = Prefix + c.cache
-				if !c.loads {
-					config.Load = nil
-				}
-				if first == "cache" {
-					NewCache(t, f.writer, config)
-				}
-				openMirror(t, f.writer, Prefix+c.mirror)
-				if first == "mirror" {
-					NewCache(t, f.writer, config)
-				}
-				f.wantLogged(t, warning, c.want)
-				openMirror(t, f.writer, Prefix+c.mirror+"b")
-				f.wantLogged(t, warning, c.want)
-			})
-		}
-	}
-}
-
-// One item's tags function panics, which must not hold up the rest of its batch.
 func TestRepeatsOfTaggedItemsAreBatched(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		keys := Numbered("7/", 2000)

@@ -30,7 +30,9 @@ func TestAbsentInputHidesOnlyItsOwnItem(t *testing.T) {
 		Check(t, err)
 		keys := Numbered("", 32)
 		Check(t, errorOf(customers.GetMany(t.Context(), keys)))
-		mirrored, err := mirror.New(t.Context(), client, mirror.Config[string]{Name: "mirrored", Prefix: Prefix + "c:"})
+		mirrored, err := mirror.New(t.Context(), client, mirror.Config[string]{
+			Name: "mirrored", Prefix: Prefix + "c:", AllowLoss: true,
+		})
 		Check(t, err)
 		for name, input := range map[string]getter{"cache": customers, "derived": computed, "mirror": mirrored} {
 			calls := 0
