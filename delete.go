@@ -29,10 +29,11 @@ func (c *Cache[V]) DeleteMany(ctx context.Context, keys []string) error {
 	return c.core.DeleteMany(ctx, keys)
 }
 
-// Clear removes all items of the cache from Redis, and so from every node. It deletes every key under the prefix, of
-// any type and any program, such as "user:42:cart" under "user:". It scans each server for the prefix and unlinks the
-// keys in paced batches. It spares the keys of this client's caches with longer prefixes. An item that is written
-// meanwhile may or may not survive. Config.Remove is not called. With RequireBus, all nodes also clear L1.
+// Clear removes all items of the cache from Redis, and so from every node. It deletes every string under the prefix,
+// of any program, such as "user:42:visits" under "user:". It spares keys of other types, such as hashes, and the keys
+// of this client's caches with longer prefixes. It scans each server for the prefix and unlinks the keys in paced
+// batches. An item that is written meanwhile may or may not survive. Config.Remove is not called. With RequireBus, all
+// nodes also clear L1.
 //
 // Clear returns nil only if it has covered every key, also while slots move or a primary fails over. It returns how
 // many keys it removed, also with an error. Call it again to continue. During an outage the error matches

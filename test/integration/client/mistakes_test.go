@@ -87,10 +87,11 @@ func TestPatternAsRedisKeyIsLogged(t *testing.T) {
 		client, server, logs := openLogged(t, nil)
 		Check(t, client.Forget(t.Context(), Prefix+"a*b"))
 		wantWarnings(t, logs)
-		server.Do(t, "SET", Prefix+"*", "meant literally")
-		Check(t, client.Forget(t.Context(), Prefix+"*"))
-		wantWarnings(t, logs, "a key of Forget is not a pattern")
-		if value, ok := Stored(t, server, Prefix+"*"); ok {
+		server.Do(t, "SET", Prefix+"a*", "meant literally")
+		Check(t, client.Forget(t.Context(), Prefix+"a*"))
+		Check(t, client.Invalidate(t.Context(), Prefix+"*"))
+		wantWarnings(t, logs, "a key of Forget is not a pattern", "a key of Client.Invalidate is not a pattern")
+		if value, ok := Stored(t, server, Prefix+"a*"); ok {
 			t.Errorf("Redis holds %q", value)
 		}
 	})
@@ -259,14 +260,11 @@ func TestPatternThatWouldMatchNothingIsRefused(t *testing.T) {
 		}
 		Check(t, errorOf(mirror.New(t.Context(), client, mirror.Config[string]{Name: "flags", Prefix: "a*b:"})))
 
-		err := client.InvalidatePrefix(t.Context(), "user:*")
-		if Mentions(t, err, "remove the *"); !errors.Is(err, nearcache.ErrInvalidKey) {
-			t.Errorf("%v is no ErrInvalidKey", err)
+		for _, prefix := range []string{"user:*", "user*", "user:*:" + secretKey, "*:user:"} {
+			wantInvalidKey(t, client.InvalidatePrefix(t.Context(), prefix), "remove the *")
 		}
 		Check(t, client.InvalidatePrefix(t.Context(), "a*b:"))
 		wantWarnings(t, logs)
-		Check(t, client.InvalidatePrefix(t.Context(), "user:*:"+secretKey))
-		wantWarnings(t, logs, "is not a pattern")
 
 		literal := NewCache(t, client, nearcache.Config[string]{Prefix: "user:*"})
 		Check(t, literal.Set(t.Context(), "1", "v"))
