@@ -181,7 +181,7 @@ func (k *Keeper) Hide(text string) string {
 		if !hidden[i] {
 			b.WriteByte(text[i])
 		} else if i == 0 || !hidden[i-1] {
-			b.WriteString("***")
+			b.WriteString(Hidden)
 		}
 	}
 	return b.String()
