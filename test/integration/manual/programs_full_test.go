@@ -92,8 +92,6 @@ func snippetSource(t *testing.T, name string) string {
 			switch {
 			case page == "guide" && isTest(code): // TestGuideAlone runs it
 			case compiledElsewhere.MatchString(code):
-			case strings.HasPrefix(code, "func clientOptions("): // keys.md tells its reader to add this prefix
-				parts = append(parts, strings.Replace(code, `{"user:"}`, `{"user:", "orders:"}`, 1))
 			case strings.HasPrefix(code, "import ("):
 				imports, declarations, _ := strings.Cut(code, "\n)\n")
 				parts[0] = withImports(parts[0], imports+"\n)\n")
