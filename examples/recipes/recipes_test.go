@@ -244,6 +244,7 @@ func TestTokensAreRenewed(t *testing.T) {
 	defer service.Close()
 
 	options := nearcache.Options{Redis: server.Option, RemoteTimeout: 30 * time.Second, MaxStaleness: time.Minute}
+	options.Prefixes = []string{"shop:"} // the ACL has a key pattern
 	options.Redis.AuthCredentialsFn = TokenCredentials(service.Client(), service.URL, "node")
 	client, err := nearcache.Open(ctx, options)
 	check(t, err)
