@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -420,7 +421,10 @@ func TestACLWithKeyPatternsNeedsTheList(t *testing.T) {
 	options := unlisted(server)
 	options.Redis.Username, options.Redis.Password = "app", "secret"
 	_, err := nearcache.Open(t.Context(), options)
-	Mentions(t, err, "Options.Prefixes")
+	Mentions(t, err, "Options.Prefixes", "NOPERM")
+	if strings.Contains(err.Error(), "grant") {
+		t.Errorf("the error has a second remedy: %v", err)
+	}
 
 	options.Prefixes = []string{"user:"}
 	wantCoherent(t, server, cacheAt(t, Open(t, options), "user:"))
