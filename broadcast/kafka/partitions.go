@@ -25,6 +25,8 @@ func (s *subscriber) offer(found *inspection) {
 
 // watchPartitions warns once for each topic that has records in another partition. It has its own goroutine, so that an
 // unresponsive leader of such a partition delays no inspection. It returns when the transport is closed.
+//
+// The check follows each inspection, so it runs every inspectPeriod. A topic with one partition needs none.
 func (s *subscriber) watchPartitions() {
 	warned := make(map[string]bool)
 	for {

@@ -15,6 +15,9 @@ import (
 // package that uses it, so those methods only convert values. Go also compiles every generic type that it can reach
 // through fields and method signatures, even unexported ones: ristretto, sync.Map and so on. An interface ends that
 // search, as long as its methods name only plain types. Package test/codesize checks both.
+//
+// Two costs remain. A package that calls Open compiles the generic fields of broadcast.Bus and telemetry.Telemetry,
+// and one that makes a cache compiles a localcache.View.
 type Core interface {
 	Name() string
 	Close(ctx context.Context) error
