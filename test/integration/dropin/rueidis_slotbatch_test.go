@@ -100,7 +100,7 @@ func TestRueidisMergedPipelinesKeepTheirReplies(t *testing.T) {
 }
 
 // The calls of these helpers equal a program's own pipelines, so each key gets its own reply. That differs from
-// rueidis: see docs/drop-in.md#limits, and the comment of nearcache.NewRueidis.
+// rueidis: see docs/drop-in.md#requirements-and-settings, and the comment of nearcache.NewRueidis.
 func TestRueidisHelpersThatAnswerForEachKey(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})

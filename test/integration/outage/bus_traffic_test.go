@@ -21,7 +21,7 @@ func distantBus(t *testing.T, network *broadcast.Network) *broadcast.Bus {
 	return bus
 }
 
-// This test shows a limit in docs/messages.md#limits, and its remedy.
+// This test shows a limit in docs/messages.md#rules-of-use, and its remedy.
 func TestHeavyTrafficFillsTheOutboxOfAllTopics(t *testing.T) {
 	for name, test := range map[string]struct {
 		ownBus                  bool
