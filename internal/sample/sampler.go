@@ -1,4 +1,5 @@
-package ratelimit
+// Package sample selects a fraction of all reads.
+package sample
 
 import (
 	"math"
