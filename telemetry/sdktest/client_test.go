@@ -762,7 +762,9 @@ func TestMirror(t *testing.T) {
 	f := newFleet(t)
 	n := f.node("mirroring", nil)
 	f.server.Do(t, "MSET", "user:1", "1", "user:2", "no number")
-	m, err := mirror.New(t.Context(), n.Client, mirror.Config[int]{Name: "numbers", Prefix: "user:", MaxBytes: 1 << 20, StaleLimit: time.Hour})
+	m, err := mirror.New(t.Context(), n.Client, mirror.Config[int]{
+		Name: "numbers", Prefix: "user:", MaxBytes: 1 << 20, StaleLimit: time.Hour, AllowLoss: true,
+	})
 	check(t, err)
 	f.server.Do(t, "SET", "user:3", "3")
 	eventually(t, "a scan and an update have their spans", func() bool {
