@@ -1,11 +1,13 @@
 package broadcast
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"reflect"
 
+	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/stdjson"
 )
 
@@ -34,7 +36,9 @@ type TopicOptions[T any] struct {
 	// Type and Version are set on every message published. Default: empty and 0.
 	Type    string
 	Version uint16
-	// Codec encodes the payloads; all nodes must use the same. Default: [JSON].
+	// Codec encodes the payloads; all nodes must use the same. Default: [JSON], but NewTopic then refuses a type of
+	// which JSON would lose a field, such as an unexported one. To accept that loss, set JSON[T]{}, or tag the field
+	// json:"-" nearcache:"-".
 	Codec Codec[T]
 }
 
@@ -54,9 +58,20 @@ func NewTopic[T any](bus *Bus, options TopicOptions[T]) (*Topic[T], error) {
 			len(options.Name), maxName)
 	}
 	if options.Codec == nil {
+		if err := checkDefaultCodec(options.Name, reflect.TypeFor[T]()); err != nil {
+			return nil, err
+		}
 		options.Codec = JSON[T]{}
 	}
 	return &Topic[T]{bus: bus, options: options}, nil
+}
+
+// checkDefaultCodec returns an error if JSON cannot carry the values of a topic whole.
+func checkDefaultCodec(topic string, t reflect.Type) error {
+	if err := cmp.Or(valuecodec.CheckLossless(t, "broadcast.JSON[%v]{}"), valuecodec.CheckJSON(t)); err != nil {
+		return fmt.Errorf("broadcast: TopicOptions.Codec is required for the topic %q: %w", topic, err)
+	}
+	return nil
 }
 
 // Name is the topic's name.
