@@ -137,12 +137,9 @@ func (c *subscriberConn) handshake(option rueidis.ClientOption, refused func(err
 }
 
 // renew authenticates again whenever the credentials are due for a refresh. dial.ShareCredentials sets that time, and
-// handles failed renewals.
-//
-// A refusal here says nothing about the credentials. Valkey with a blocking auth module refuses every AUTH on a
-// subscribed connection.
+// handles failed renewals. A refusal here says nothing about the credentials: see dial.Subscribes.
 func (c *subscriberConn) renew(option rueidis.ClientOption, due time.Time, refused func(error)) {
-	dial.IgnoreRefusals(c.socket.RemoteAddr())
+	dial.Subscribes(c.socket.RemoteAddr())
 	for !due.IsZero() && background.Pause(c.ctx, time.Until(due)) == nil {
 		user, _ := option.AuthCredentialsFn(rueidis.AuthCredentialsContext{Address: c.socket.RemoteAddr()})
 		if auth := resp.Auth(user.Username, user.Password); auth != nil {

@@ -222,14 +222,23 @@ func (iss *issuer) unused() bool {
 
 // warn logs a failed renewal, unless it repeats earlier ones.
 func (iss *issuer) warn(ctx context.Context, failure error) {
-	text := iss.secrets.Redact(failure).Error()
+	const advice = ": correct what AuthCredentialsFn returns: " +
+		"the connections last only while the server accepts the old credentials"
+	iss.log(ctx, "tracking: credentials are not renewed; will try again", failure, advice)
+}
+
+// warnOfSubscriber logs a refusal on a subscribed connection, unless it repeats earlier ones.
+func (iss *issuer) warnOfSubscriber(ctx context.Context, refusal error) {
+	const advice = ": subscribe again when that connection ends, which it may once its old credentials expire"
+	iss.log(ctx, "tracking: Redis refuses new credentials on a subscribed connection", refusal, advice)
+}
+
+func (iss *issuer) log(ctx context.Context, message string, failure error, advice string) {
+	text := iss.secrets.Redact(failure).Error() + advice
 	iss.mu.Lock()
 	logs := iss.logged.Logs(text)
 	iss.mu.Unlock()
 	if logs {
-		const advice = ": correct what AuthCredentialsFn returns: " +
-			"the connections last only while the server accepts the old credentials"
-		iss.logger.LogAttrs(ctx, slog.LevelWarn, "tracking: credentials are not renewed; will try again",
-			slog.String("server", iss.address), slog.String("error", text+advice))
+		iss.logger.LogAttrs(ctx, slog.LevelWarn, message, slog.String("server", iss.address), slog.String("error", text))
 	}
 }

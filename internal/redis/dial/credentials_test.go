@@ -207,3 +207,60 @@ func TestRejectedRenewalIsRepeated(t *testing.T) {
 		return user == "v"
 	})
 }
+
+// refusedSubscriber returns an option whose only connection has sent a command. Redis has then refused the token
+// "second" there, and the log has the given words.
+func refusedSubscriber(
+	t *testing.T, s *redistest.Server, tokens *tokenService, command func(rueidis.Builder) rueidis.Completed, logged string,
+) rueidis.ClientOption {
+	t.Helper()
+	tokens.say(token("u", "first", time.Millisecond))
+	option := tokens.serve(s.ClientOption())
+	client := newClient(t, option)
+	testutil.Check(t, client.Do(t.Context(), command(client.B())).Error())
+	tokens.say(token("u", "second", time.Hour))
+	testutil.Eventually(t, "the refusal is logged", func() bool { return tokens.logged(logged) > 0 })
+	return option
+}
+
+func subscribe(b rueidis.Builder) rueidis.Completed { return b.Subscribe().Channel("news").Build() }
+
+func startWithFirstToken(t *testing.T) *redistest.Server {
+	return redistest.Start(t, redistest.Config{Users: []string{"u on >first ~* &* +@all"}})
+}
+
+// Valkey with a blocking auth module refuses every AUTH on a subscribed connection.
+func TestRefusalOnASubscribedConnectionDiscardsNoToken(t *testing.T) {
+	for name, command := range map[string]func(rueidis.Builder) rueidis.Completed{
+		"a channel": subscribe,
+		"a pattern": func(b rueidis.Builder) rueidis.Completed { return b.Psubscribe().Pattern("news*").Build() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			var tokens tokenService
+			s := startWithFirstToken(t)
+			option := refusedSubscriber(t, s, &tokens, command, "on a subscribed connection")
+			asked := tokens.asked.Load()
+			s.Do(t, "ACL", "SETUSER", "u", ">second")
+			newClient(t, option)
+			if n := tokens.asked.Load() - asked; n != 0 {
+				t.Errorf("%d more requests, want none", n)
+			}
+		})
+	}
+}
+
+func TestAWrongTokenOfASubscriberEndsWithTheNextHandshake(t *testing.T) {
+	var tokens tokenService
+	option := refusedSubscriber(t, startWithFirstToken(t), &tokens, subscribe, "on a subscribed connection")
+	tokens.say(token("u", "first", time.Hour))
+	if _, err := connector.NewClient(option); err == nil || !strings.Contains(err.Error(), "WRONGPASS") {
+		t.Fatalf("with the wrong token: %v", err)
+	}
+	newClient(t, option)
+}
+
+func TestUnsubscribeIsNoSubscription(t *testing.T) {
+	var tokens tokenService
+	unsubscribe := func(b rueidis.Builder) rueidis.Completed { return b.Unsubscribe().Channel("news").Build() }
+	refusedSubscriber(t, startWithFirstToken(t), &tokens, unsubscribe, "credentials are not renewed")
+}

@@ -112,7 +112,7 @@ type session struct {
 	first      *grant // the credentials for the handshake
 	err        error  // why first is not valid
 	greeted    atomic.Bool
-	distrusted atomic.Bool           // see IgnoreRefusals
+	subscribed atomic.Bool           // see Subscribes
 	current    atomic.Pointer[grant] // the credentials that the connection got last
 }
 
@@ -177,7 +177,11 @@ func (s *session) end() {
 // remote address.
 func Rejected(remote net.Addr, refusal error) {
 	s := sessionOf(remote)
-	if s == nil || s.err != nil || s.distrusted.Load() {
+	if s == nil || s.err != nil {
+		return
+	}
+	if s.subscribed.Load() {
+		s.issuer.warnOfSubscriber(s.ctx, refusal)
 		return
 	}
 	g := s.current.Load()
@@ -187,10 +191,14 @@ func Rejected(remote net.Addr, refusal error) {
 	}
 }
 
-// IgnoreRefusals makes Rejected ignore a connection from now on, so that its refusals discard no shared credentials.
-func IgnoreRefusals(remote net.Addr) {
+// Subscribes reports that a connection subscribes to a channel. From now on, its refusals discard no shared
+// credentials, because Valkey with a blocking auth module refuses every AUTH on such a connection. Wrong credentials
+// are still noticed on any other connection, or in the next handshake.
+//
+// The commands of rueidis need no call: see sessionConn.Write.
+func Subscribes(remote net.Addr) {
 	if s := sessionOf(remote); s != nil {
-		s.distrusted.Store(true)
+		s.subscribed.Store(true)
 	}
 }
 
@@ -212,6 +220,24 @@ func (c *sessionConn) Read(b []byte) (int, error) {
 		}
 	}
 	return n, err
+}
+
+// Write watches for a subscription, because rueidis does not tell on which connection it subscribes.
+func (c *sessionConn) Write(b []byte) (int, error) {
+	if !c.session.subscribed.Load() && hasSubscription(b) {
+		c.session.subscribed.Store(true)
+	}
+	return c.Conn.Write(b)
+}
+
+// hasSubscription reports whether encoded commands include SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE.
+func hasSubscription(commands []byte) bool {
+	if !bytes.Contains(commands, []byte("SUBSCRIBE\r\n")) { // most writes need only this one pass
+		return false
+	}
+	return bytes.Contains(commands, []byte("$9\r\nSUBSCRIBE\r\n")) ||
+		bytes.Contains(commands, []byte("$10\r\nPSUBSCRIBE\r\n")) ||
+		bytes.Contains(commands, []byte("$10\r\nSSUBSCRIBE\r\n"))
 }
 
 // NetConn returns the connection below TLS. Closing it also ends the session.
