@@ -164,7 +164,7 @@ func TestKeyring(t *testing.T) {
 		}
 	}
 
-	stranger, err := gossip.New(gossip.Options{Bind: "127.0.0.1:0", Seeds: []string{a.(*member).Addr()}})
+	stranger, err := gossip.New(gossip.Options{Bind: "127.0.0.1:0", Seeds: []string{a.(*member).Addr()}, MinMembers: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -235,6 +235,7 @@ func TestOptionsThatAreRefused(t *testing.T) {
 		{gossip.Options{Label: strings.Repeat("l", 256)}, "Options.Label is 256 bytes"},
 		{gossip.Options{RetainBytes: 1000}, "Options.RetainBytes is 1000: at least 1048576"},
 		{gossip.Options{}, "Options.Keyring is nil"},
+		{gossip.Options{Keyring: keyring(t, "")}, "Options.Keyring was made from an empty key"},
 		{gossip.Options{Bind: "[::]:0"}, "new(memberlist.Keyring)"},
 	} {
 		if _, err := gossip.New(refused.options); err == nil || !strings.Contains(err.Error(), refused.says) {
