@@ -71,8 +71,8 @@ func (c *Connector) dialAndSend(ctx *callContext, send sender) []rueidis.RedisRe
 //  2. Redis answers. The caller's next write finds room first, and succeeds.
 //  3. The earlier write enters the queue, and overwrites the newer value.
 //
-// rueidis returns when ctx ends, unless its queue is full, which a Backlog makes rare. For an Outlasting call, it returns
-// with the replies.
+// rueidis returns when ctx ends, unless its queue is full, which a Backlog makes rare. For an Outlasting call, it
+// returns with the replies.
 func (call detachedCall) wait(ctx context.Context, n int) []rueidis.RedisResult {
 	ctx = callerOf(ctx)
 	var o outcome
