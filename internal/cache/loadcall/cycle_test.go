@@ -16,7 +16,7 @@ type loader struct {
 	flight Waiter
 }
 
-func newRunner() *Runner { return &Runner{config: Config{Kind: Loader}} }
+func newRunner() *Runner { return &Runner{Slots: new(Limiter), config: Config{Kind: Loader}} }
 
 func startLoader(t *testing.T) *loader {
 	t.Helper()

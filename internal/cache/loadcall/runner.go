@@ -1,6 +1,7 @@
 package loadcall
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync/atomic"
@@ -15,7 +16,7 @@ import (
 
 // A Runner makes the loader calls of one cache.
 type Runner struct {
-	Slots   Limiter
+	Slots   *Limiter
 	Readers ReaderCounts
 
 	Abandoned atomic.Uint64 // calls that have outlasted their grace
@@ -31,7 +32,8 @@ type Config struct {
 	*settings.Settings
 	Cache         string
 	Timeout       time.Duration
-	MaxConcurrent int // 0 means no limit
+	MaxConcurrent int      // 0 means no limit
+	SharedSlots   *Limiter // those of another cache, in place of MaxConcurrent; may be nil
 	MaxOrphans    int
 	Contexts      *reqctx.Keys
 	Panicked      func(function string, ending *usercode.Ending) error
@@ -68,8 +70,8 @@ var Compute = &Kind{
 // Init must come before any other use of the runner.
 func (r *Runner) Init(config Config) {
 	r.config = config
-	r.Slots.Max = config.MaxConcurrent
-	r.Readers.shedder = shedder{limit: config.MaxOrphans, slots: &r.Slots}
+	r.Slots = cmp.Or(config.SharedSlots, &Limiter{Max: config.MaxConcurrent})
+	r.Readers.shedder = shedder{limit: config.MaxOrphans, slots: r.Slots}
 	config.Contexts.OnScoped = func() {
 		r.warn("nearcache: a nested load has made this cache request-scoped, so all its loads now end with their " +
 			"callers: to avoid that, read no cache with Config.RequestScoped in its loader")
