@@ -48,23 +48,20 @@ func TestFailedKeysAreNotAbsent(t *testing.T) {
 	}
 }
 
-func TestSecondKeyFollowsARename(t *testing.T) {
-	configure(t, slices.Collect(maps.Keys(settings))...)
-	client = nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{Prefixes: []string{"user:", "email:"}})
-	var ids source[string]
-	var rows source[User]
-	config.Load = rows.load
-	users = must(newUsers())
-	idsByEmail = must(nearcache.New(client, nearcache.Config[string]{Name: "emails", Prefix: "email:", Load: ids.load}))
-	ids.set("42", nil)
-	for _, name := range []string{"Ada", "Grace"} {
-		rows.set(User{Name: name}, nil)
-		check(users.Invalidate(ctx, "42"))
-		if user := must(userByEmail(ctx, "ada@example.com")); user.Name != name {
-			t.Errorf("the name is %q, want %q", user.Name, name)
+func TestSecondKeyFollowsItsItem(t *testing.T) {
+	client = nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{})
+	defer func(before *sql.DB) { db = before }(db)
+	db = sql.OpenDB(database{})
+	var rows source[Member]
+	members := must(nearcache.New(client, nearcache.Config[Member]{Prefix: "member:", Load: rows.load}))
+	byEmail := must(newMembersByEmail(members))
+	for _, id := range []string{"1", "2"} {
+		rows.set(Member{ID: id, Email: "ada@example.com"}, nil)
+		check(members.Invalidate(ctx, "uncommitted"))
+		if member := must(byEmail.Get(ctx, "ada@example.com")); member.ID != id {
+			t.Errorf("the ID is %q, want %q", member.ID, id)
 		}
 	}
-	ids.wantCalls(t, 1)
 }
 
 func TestUncommittedRowIsNotCached(t *testing.T) {
