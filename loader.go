@@ -29,7 +29,7 @@ import (
 // A cache warns once of a key that its loader was not asked for, and of a positive d below 1 ms.
 func LimitTTL[K comparable](ctx context.Context, key K, d time.Duration) {
 	var text string // stays empty for an invalid key, which no loader is asked for
-	if keycodec.CheckType(reflect.TypeFor[K](), true) == nil {
+	if keycodec.CheckType(reflect.TypeFor[K]()) == nil {
 		text, _ = keycodec.Format(key)
 	}
 	readthrough.LimitTTL(ctx, text, d)

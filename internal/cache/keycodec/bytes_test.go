@@ -78,7 +78,7 @@ func TestBytesHaveOneSpelling(t *testing.T) {
 func TestOtherArraysAreRefused(t *testing.T) {
 	t.Parallel()
 	for _, key := range []any{[0]byte{}, [2]int{}, [2]int8{}, [2][2]byte{}} {
-		if err := CheckType(reflect.TypeOf(key), true); err == nil {
+		if err := CheckType(reflect.TypeOf(key)); err == nil {
 			t.Errorf("%T is accepted", key)
 		}
 	}

@@ -124,7 +124,7 @@ func TestCollidingKeysThatCannotBeEncodedAreRefused(t *testing.T) {
 		}{},
 		struct{ *TenantAddr }{},
 	} {
-		if err := CheckType(reflect.TypeOf(key), true); err == nil {
+		if err := CheckType(reflect.TypeOf(key)); err == nil {
 			t.Errorf("%T is accepted", key)
 		}
 	}
@@ -144,7 +144,7 @@ func TestEmbeddingKeysAreRefusedIfTheCompilerHidesInheritance(t *testing.T) {
 		struct{ Address netip.Addr }{}: false,
 		address:                        false,
 	} {
-		if err := CheckType(reflect.TypeOf(key), true); (err != nil) != refused {
+		if err := CheckType(reflect.TypeOf(key)); (err != nil) != refused {
 			t.Errorf("%T: %v", key, err)
 		}
 	}

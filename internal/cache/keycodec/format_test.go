@@ -111,3 +111,16 @@ func TestStructsKeepTheirSpelling(t *testing.T) {
 	wantSpellingEverywhere(t,
 		regional{"e:u", tenantAddr{"a%", netip.MustParseAddr("::1")}}, "e%3Au:a%2525%3A%253A%253A1")
 }
+
+// A function of tags may parse the key of every hit.
+func TestParseAllocatesOnlyTheKey(t *testing.T) {
+	type userID struct {
+		Tenant string
+		Number int64
+	}
+	var key userID
+	objects := testing.AllocsPerRun(100, func() { key, _ = Parse[userID]("acme:1000042") })
+	if objects > 1 || key != (userID{"acme", 1000042}) {
+		t.Errorf("Parse allocates %v objects for %v", objects, key)
+	}
+}

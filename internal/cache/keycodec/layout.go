@@ -8,8 +8,9 @@ import (
 // A layout says how to encode the type of a key, or of one of its fields. Finding that out takes longer than a hit, so
 // layoutOf does it once for each type.
 type layout struct {
-	form   form
-	fields []*layout // with asFields
+	form    form
+	fields  []*layout    // with asFields
+	refusal func() error // see CheckType
 }
 
 // A form is one way to encode a value.
@@ -33,7 +34,7 @@ func layoutOf(t reflect.Type) *layout {
 	if known, ok := layouts.Load(t); ok {
 		return known.(*layout)
 	}
-	l := &layout{form: formOf(t)}
+	l := &layout{form: formOf(t), refusal: sync.OnceValue(func() error { return checkType(t, true) })}
 	if l.form == asFields {
 		for field := range t.Fields() {
 			l.fields = append(l.fields, layoutOf(field.Type))

@@ -13,28 +13,40 @@ import (
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
-// Parse is the inverse of Format.
-func Parse[K comparable](text string) (key K, err error) {
-	v := reflect.ValueOf(&key).Elem()
-	if err = CheckType(v.Type(), true); err != nil {
-		return key, fmt.Errorf("nearcache: %T cannot be a key: %w", key, err)
+// Parse is the inverse of Format. A function of tags may call it for every hit.
+func Parse[K comparable](text string) (none K, _ error) {
+	key := new(K)
+	if err := parseAt(key, text); err != nil {
+		return none, err
 	}
-	if err = parsePart(v, text); err == nil {
+	return *key, nil
+}
+
+// parseAt sets the key that pointer points to.
+func parseAt(pointer any, text string) error {
+	key := reflect.ValueOf(pointer).Elem()
+	l := layoutOf(key.Type())
+	if err := l.refusal(); err != nil {
+		return fmt.Errorf("nearcache: %v cannot be a key: %w", key.Type(), err)
+	}
+	err := l.parse(key, text)
+	if err == nil {
 		// Accept only the canonical text. Otherwise "7" and "007" would cache one item under two Redis keys.
-		if again, _ := Format(key); again != text {
-			err = fmt.Errorf("the key is written %.100q", again)
+		if again, _ := l.append(make([]byte, 0, 128), key); string(again) != text {
+			err = fmt.Errorf("the key is written %.100q", string(again))
 		}
 	}
 	if err != nil {
-		var none K
-		return none, fmt.Errorf("%w: %.100q is no %T: %w", errs.ErrInvalidKey, text, none, err)
+		return fmt.Errorf("%w: %.100q is no %v: %w", errs.ErrInvalidKey, text, key.Type(), err)
 	}
-	return key, nil
+	return nil
 }
 
-// CheckType returns an error if a type cannot be a key. With structs false, it checks the type as a field of a struct
-// key.
-func CheckType(t reflect.Type, structs bool) error {
+// CheckType returns an error if a type cannot be a key.
+func CheckType(t reflect.Type) error { return layoutOf(t).refusal() }
+
+// checkType is CheckType without its memory. With structs false, it checks the type as a field of a struct key.
+func checkType(t reflect.Type, structs bool) error {
 	switch kind := t.Kind(); {
 	case kind == reflect.Pointer || kind == reflect.Interface:
 		return errors.New("it names a place in memory and not an item: use what it points to")
@@ -50,7 +62,7 @@ func CheckType(t reflect.Type, structs bool) error {
 			if !field.IsExported() {
 				return fmt.Errorf("nobody else can read its field %s: write it with a capital letter, or give the type its own MarshalText and UnmarshalText", field.Name)
 			}
-			if err := CheckType(field.Type, false); err != nil {
+			if err := checkType(field.Type, false); err != nil {
 				return fmt.Errorf("of its field %s: %w", field.Name, err)
 			}
 		}
@@ -61,46 +73,48 @@ func CheckType(t reflect.Type, structs bool) error {
 	return fmt.Errorf("%v is no integer, no string, no bool, no byte array, no struct of these, and lacks MarshalText or UnmarshalText", t)
 }
 
-func parseFields(v reflect.Value, text string) error {
-	parts := strings.Split(text, ":")
-	if len(parts) != v.NumField() {
-		return fmt.Errorf("%d parts, and not %d", len(parts), v.NumField())
+func (l *layout) parse(v reflect.Value, text string) error {
+	switch l.form {
+	case asText:
+		return v.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(text))
+	case asString:
+		v.SetString(text)
+		return nil
+	case asBool:
+		b, err := strconv.ParseBool(text)
+		v.SetBool(b)
+		return err
+	case asHex:
+		return parseHex(v.Bytes(), text)
+	case asUUID:
+		return parseUUID(v, text)
+	case asFields:
+		return l.parseFields(v, text)
+	case asInt:
+		n, err := strconv.ParseInt(text, 10, v.Type().Bits())
+		v.SetInt(n)
+		return err
+	default:
+		n, err := strconv.ParseUint(text, 10, v.Type().Bits())
+		v.SetUint(n)
+		return err
 	}
-	for i, escaped := range parts {
+}
+
+func (l *layout) parseFields(v reflect.Value, text string) error {
+	if parts := strings.Count(text, ":") + 1; parts != len(l.fields) {
+		return fmt.Errorf("%d parts, and not %d", parts, len(l.fields))
+	}
+	for i, field := range l.fields {
+		var escaped string
+		escaped, text, _ = strings.Cut(text, ":")
 		part, err := url.PathUnescape(escaped)
 		if err == nil {
-			err = parsePart(v.Field(i), part)
+			err = field.parse(v.Field(i), part)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-func parsePart(v reflect.Value, text string) error {
-	switch {
-	case layoutOf(v.Type()).form == asText:
-		return v.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(text))
-	case v.Kind() == reflect.String:
-		v.SetString(text)
-		return nil
-	case v.Kind() == reflect.Bool:
-		b, err := strconv.ParseBool(text)
-		v.SetBool(b)
-		return err
-	case v.Kind() == reflect.Array:
-		return parseHex(v.Bytes(), text)
-	case isNullableUUID(v.Type()):
-		return parseUUID(v, text)
-	case v.Kind() == reflect.Struct:
-		return parseFields(v, text)
-	case v.CanInt():
-		n, err := strconv.ParseInt(text, 10, v.Type().Bits())
-		v.SetInt(n)
-		return err
-	}
-	n, err := strconv.ParseUint(text, 10, v.Type().Bits())
-	v.SetUint(n)
-	return err
 }
