@@ -2,12 +2,13 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 
 	"github.com/go-nearcache/nearcache"
 )
+
+// This file measures the hits that take several lookups, together with the function that the user supplies.
 
 // indexHits compares a hit by second key with a plain hit. Keys allocates its slice, as in the manual.
 func indexHits(ctx context.Context, client *nearcache.Client, n int, plain contender, rounds int) ([]row, error) {
@@ -42,23 +43,73 @@ func indexHits(ctx context.Context, client *nearcache.Client, n int, plain conte
 			}
 		}
 	}}
-	hits := func() uint64 {
-		caches := client.Stats().Caches
-		return caches["indexed"].LocalHits + caches[byNamePrefix].LocalHits
+	if err := awaitHits(client, hit, n, 2, "indexed", byNamePrefix); err != nil {
+		return nil, err
+	}
+	plainHits, objects := pairedRatio(hit, plain, 1, rounds), allocations(hit)
+	return []row{
+		{what: "a hit by second key, against a plain hit", figure: fmt.Sprintf("%.2f×", plainHits)},
+		requiredAtMost(plainHits, 2.5),
+		{what: "its allocations", figure: fmt.Sprintf("%.2f", objects)},
+		required("1, that of Keys", objects < 1.01),
+	}, nil
+}
+
+type userID struct {
+	Tenant string
+	Number int64
+}
+
+// tenantTags is the function of tags in docs/keys.md.
+func tenantTags(key string) []string {
+	id, err := nearcache.ParseKey[userID](key)
+	if err != nil {
+		return nil
+	}
+	return []string{"tenant:" + id.Tenant}
+}
+
+// tenantHits compares a tagged hit, including the manual's function of tags, with a plain hit.
+func tenantHits(ctx context.Context, client *nearcache.Client, n int, plain contender, rounds int) ([]row, error) {
+	keys := make([]string, n)
+	for i := range keys {
+		keys[i] = fmt.Sprintf("tenant%d:%d", i/16, 1000+i)
+	}
+	users, err := nearcache.NewTagged(client, nearcache.Config[*product]{
+		Name: "tenants", Prefix: prefix + "tenants:",
+		Load: func(context.Context, string) (*product, error) { return new(sampleProduct(0)), nil },
+	}, tenantTags)
+	if err != nil {
+		return nil, err
+	}
+	hit := contender{"tenants", func(worker, count int) {
+		for i := range count {
+			if p, err := users.Get(ctx, keys[(i+worker*n/2)&(n-1)]); err != nil || p.Name == "" {
+				panic(err)
+			}
+		}
+	}}
+	if err := awaitHits(client, hit, n, 3, "tenants", "tenants tags"); err != nil {
+		return nil, err
+	}
+	figure := fmt.Sprintf("%.2f×, %.2f allocations", pairedRatio(hit, plain, 1, rounds), allocations(hit))
+	return []row{{what: "a hit with the manual's tenantTags, against a plain hit", figure: figure}}, nil
+}
+
+// awaitHits repeats n reads until each makes its number of hits in the named caches.
+func awaitHits(client *nearcache.Client, read contender, n, perRead int, caches ...string) error {
+	hits := func() (sum uint64) {
+		for _, name := range caches {
+			sum += client.Stats().Caches[name].LocalHits
+		}
+		return sum
 	}
 	for range 50 {
 		before := hits()
-		hit.run(0, n)
-		if hits()-before < uint64(2*n) {
-			continue
+		read.run(0, n)
+		if hits()-before == uint64(n*perRead) {
+			return nil
 		}
-		plainHits, objects := pairedRatio(hit, plain, 1, rounds), allocations(hit)
-		return []row{
-			{what: "a hit by second key, against a plain hit", figure: fmt.Sprintf("%.2f×", plainHits)},
-			requiredAtMost(plainHits, 2.5),
-			{what: "its allocations", figure: fmt.Sprintf("%.2f", objects)},
-			required("1, that of Keys", objects < 1.01),
-		}, nil
 	}
-	return nil, errors.New("L1 does not hold the indexed products")
+	return fmt.Errorf("L1 does not hold the items of %v", caches)
 }
