@@ -42,7 +42,7 @@ func NewIndex[V any](client *Client, items Items[V], config IndexConfig[V]) (*In
 	own, isOwn := items.(ownCache[V])
 	switch {
 	case !isOwn:
-		return nil, fmt.Errorf("nearcache: index %q: the cache is a %T: pass a *Cache or a *Tagged", config.Prefix, items)
+		return nil, fmt.Errorf("nearcache: index %q: items is a %T: pass a *Cache or a *Tagged", config.Prefix, items)
 	case config.Find == nil || config.Keys == nil:
 		return nil, fmt.Errorf("nearcache: index %q: IndexConfig.Find or Keys is nil: both are required", config.Prefix)
 	}
