@@ -74,6 +74,21 @@ func (f *fixture) wantReason(words string) {
 	}
 }
 
+func TestTheReportOutlastsTheLastKeyWithATTL(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{Settings: []string{"maxmemory 100mb", "maxmemory-policy volatile-lru"}})
+	server.Do(t, "SET", Prefix+"lasting", "v")
+	server.Do(t, "SET", Prefix+"brief", "v", "EX", "3600")
+	f := &fixture{t: t, client: Open(t, OptionsFor(server))}
+	f.Mirror = open(t, f.client)
+	Eventually(t, "the risk is reported", func() bool { return f.client.Health().Reason != "" })
+
+	server.Do(t, "CONFIG", "SET", "maxmemory", "1")
+	Eventually(t, "the key is evicted", func() bool { return f.Stats().Keys == 1 })
+	server.Do(t, "CONFIG", "SET", "maxmemory", "100mb")
+	f.wantReason("evict")
+}
+
 func TestAnEvictionUnderAVolatilePolicyIsReportedOnANewNode(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{Settings: []string{"maxmemory-policy volatile-lru"}})

@@ -54,7 +54,8 @@ func (c *Client) checkEmptying(prefix string) error {
 		return nil
 	}
 	for _, inner := range caches {
-		if inner.userPrefix != prefix && strings.HasPrefix(inner.userPrefix, prefix) && !inner.entry.LoaderInfo.Reloads {
+		isInside := inner.userPrefix != prefix && strings.HasPrefix(inner.userPrefix, prefix)
+		if isInside && !inner.entry.LoaderInfo.Reloads {
 			return fmt.Errorf("%w: the prefix of the cache %q also covers the cache %q, whose Config has no loader, "+
 				"so InvalidatePrefix could erase its only copies: call Clear on each cache that you mean",
 				errs.ErrInvalidKey, caches[outer].Name(), inner.Name())

@@ -239,6 +239,7 @@ func (iss *issuer) log(ctx context.Context, message string, failure error, advic
 	logs := iss.logged.Logs(text)
 	iss.mu.Unlock()
 	if logs {
-		iss.logger.LogAttrs(ctx, slog.LevelWarn, message, slog.String("server", iss.address), slog.String("error", text))
+		iss.logger.LogAttrs(ctx, slog.LevelWarn, message,
+			slog.String("server", iss.address), slog.String("error", text))
 	}
 }
