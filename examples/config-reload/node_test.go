@@ -51,7 +51,7 @@ func wantVersion(t *testing.T, n *node, want int64) {
 	}
 }
 
-// A Load that reads a cache needs Fresh, as docs/messages.md says.
+// A Load that reads a cache sees the write before its message.
 func TestMessageOvertakesInvalidation(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		f, redis, faults := newFleet(t), nearcachetest.NewRedis(t), nearcachetest.NewFaults(t)
@@ -68,7 +68,7 @@ func TestMessageOvertakesInvalidation(t *testing.T) {
 		writersCache, readersCache := newCache(nearcache.Options{}), newCache(nearcache.Options{Redis: faulty})
 		options := f.options("reader")
 		options.load = func(ctx context.Context) (Settings, error) {
-			return readersCache.Get(ctx, "current", nearcache.Fresh())
+			return readersCache.Get(ctx, "current")
 		}
 		writer, reader := f.open(f.options("writer")), f.open(options)
 		time.Sleep(2 * time.Second) // the reloads of the start are over

@@ -8,20 +8,26 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/examples/data"
 )
 
 const changesTopic = "airport-changes"
 
-// A subscriber is a node with a bus. Its handler passes messages and gaps on to the demo.
+// A subscriber is a node with a bus. Its handler reads the airport after a message or a gap, and tells the demo.
 type subscriber struct {
 	*node
 	wire     wire
 	bus      *broadcast.Bus
-	messages chan broadcast.Message
-	gaps     chan broadcast.Gap
+	messages chan notice
+	gaps     chan notice
+}
+
+// A notice is a message or a gap, with the airport that its handler has read.
+type notice struct {
+	text    string
+	airport data.Airport
+	err     error
 }
 
 // messages lets A announce two changes over Redis Pub/Sub. The bus of C is cut off during the second change.
@@ -57,11 +63,9 @@ func (d *demo) messages(ctx context.Context) (_ string, err error) {
 	c.wire.mend()
 	select {
 	case gap := <-c.gaps:
-		if err := c.readsFresh(ctx, record); err != nil {
+		if err := d.judge(c, gap, record, began); err != nil {
 			return "", err
 		}
-		d.event(c.name, time.Since(began), "is back, and told of a gap (%v); a Fresh read returns %v ft",
-			gap.Reason, record.Elevation)
 	case <-ctx.Done():
 		return "", fmt.Errorf("node %s was not told of its gap: %w", c.name, context.Cause(ctx))
 	}
@@ -70,20 +74,20 @@ func (d *demo) messages(ctx context.Context) (_ string, err error) {
 
 // subscribe gives a node a bus, which the caller closes.
 func (d *demo) subscribe(ctx context.Context, n *node) (*subscriber, error) {
-	s := &subscriber{node: n, messages: make(chan broadcast.Message, 1), gaps: make(chan broadcast.Gap, 1)}
+	s := &subscriber{node: n, messages: make(chan notice, 1), gaps: make(chan notice, 1)}
 	var err error
 	s.bus, err = d.openBus(ctx, s.wire.carry(d.server.Option), broadcast.Options{Origin: n.name})
 	if err != nil {
 		return nil, err
 	}
 	_, err = s.bus.Subscribe(ctx, changesTopic, broadcast.Handler{
-		Message: func(_ context.Context, message broadcast.Message) error {
-			offer(s.messages, message)
+		Message: func(ctx context.Context, message broadcast.Message) error {
+			offer(s.messages, s.read(ctx, fmt.Sprintf("receives %q from %s", message.Payload, message.Origin)))
 			return nil
 		},
-		Gap: func(_ context.Context, gap broadcast.Gap) {
+		Gap: func(ctx context.Context, gap broadcast.Gap) {
 			if gap.MustFlush() && gap.Reason == broadcast.Reconnect { // the demo judges only the gap that it causes
-				offer(s.gaps, gap)
+				offer(s.gaps, s.read(ctx, fmt.Sprintf("is back, and told of a gap (%v)", gap.Reason)))
 			}
 		},
 	})
@@ -91,6 +95,13 @@ func (d *demo) subscribe(ctx context.Context, n *node) (*subscriber, error) {
 		return nil, errors.Join(err, s.bus.Close(ctx))
 	}
 	return s, nil
+}
+
+// read is a plain Get. With the handler's context, it sees the write even if the message has overtaken the
+// invalidation.
+func (s *subscriber) read(ctx context.Context, text string) notice {
+	record, err := s.airports.Get(ctx, airport)
+	return notice{text, record, err}
 }
 
 // openBus returns a bus on Redis Pub/Sub, which the caller closes.
@@ -139,11 +150,9 @@ func (d *demo) announce(ctx context.Context, writer *subscriber, receivers ...*s
 	for _, s := range receivers {
 		select {
 		case message := <-s.messages:
-			if err := s.readsFresh(ctx, record); err != nil {
+			if err := d.judge(s, message, record, began); err != nil {
 				return record, err
 			}
-			d.event(s.name, time.Since(began), "receives %q from %s; a Fresh read returns %v ft",
-				message.Payload, message.Origin, record.Elevation)
 		case <-ctx.Done():
 			return record, fmt.Errorf("node %s got no message: %w", s.name, context.Cause(ctx))
 		}
@@ -151,14 +160,14 @@ func (d *demo) announce(ctx context.Context, writer *subscriber, receivers ...*s
 	return record, nil
 }
 
-// readsFresh checks the airport after a message. It needs Fresh, because a message can overtake the invalidation.
-func (s *subscriber) readsFresh(ctx context.Context, want data.Airport) error {
-	got, err := s.airports.Get(ctx, airport, nearcache.Fresh())
-	if err != nil {
-		return err
+// judge prints a notice, or fails if its handler has read an old value.
+func (d *demo) judge(s *subscriber, got notice, want data.Airport, began time.Time) error {
+	if got.err != nil {
+		return got.err
 	}
-	if got != want {
-		return fmt.Errorf("node %s reads %v ft, and it is %v ft", s.name, got.Elevation, want.Elevation)
+	if got.airport != want {
+		return fmt.Errorf("node %s reads %v ft, and it is %v ft", s.name, got.airport.Elevation, want.Elevation)
 	}
+	d.event(s.name, time.Since(began), "%s; the handler reads %v ft", got.text, want.Elevation)
 	return nil
 }
