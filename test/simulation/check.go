@@ -46,6 +46,7 @@ var guarantees = []guarantee{
 	{name: "Fence", class: wrongAnswer, readers: bounding, ofRead: checkFence},
 	{name: "read-your-writes", class: wrongAnswer, readers: bounding, ofRead: checkOwnWrites},
 	{name: "sessions read their writes", class: wrongAnswer, readers: bounding, ofRead: checkSession},
+	{name: "handlers read earlier writes", class: wrongAnswer, readers: bounding, ofRead: checkHandler},
 	{name: "monotonic reads", class: wrongAnswer, readers: cacheReader | mirrorReader, ofRead: checkMonotonic},
 	{name: "no stale fill", class: wrongAnswer, readers: cacheReader | derivedReader, ofRead: checkFill},
 	{name: "deleted data stays deleted", class: wrongAnswer, readers: bounding, ofRead: checkDeleted},

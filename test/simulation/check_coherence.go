@@ -198,13 +198,25 @@ func (h *history) mayBeKept(r *read) bool {
 // checkSession covers the writes whose response the user had before the request. The staleness bound replaces a slow
 // fence, and says nothing about its last tick.
 func checkSession(h *history, r *read) string {
-	if r.bound != inSession || h.mayBeStale(r) {
+	if r.bound != inSession || h.mayBeStale(r) || r.unfenced && h.mayIgnoreOrder(r) {
 		return ""
 	}
 	return overwrittenBy(h.missed(r, func(w *write) bool {
 		return w.acked != never && w.binding != never && w.responded.before(r.requested) && w.acked.at != r.began.at-h.options.MaxStaleness
 	}))
 }
+
+// checkHandler covers the writes from before the message whose handler reads.
+func checkHandler(h *history, r *read) string {
+	if r.bound != inHandler || h.mayBeStale(r) || h.mayIgnoreOrder(r) {
+		return ""
+	}
+	return overwrittenBy(h.missed(r, func(w *write) bool { return w.accepted().before(r.requested) }))
+}
+
+// mayIgnoreOrder reports whether a read is exempt from the order of a message or a failed fence. A node without a
+// staleness bound cannot confirm its L1, and ServeStale keeps entries from before a disconnect.
+func (h *history) mayIgnoreOrder(r *read) bool { return !h.confirms() || h.mayBeKept(r) }
 
 func checkOwnWrites(h *history, r *read) string {
 	return overwrittenBy(h.missed(r, func(w *write) bool { return w.node == r.node && w.binding.before(r.began) }))
@@ -216,7 +228,7 @@ func checkOwnWrites(h *history, r *read) string {
 // an earlier read counts only if its write was acknowledged before it began. Other disturbances end the check of a
 // cache with a source, unless they only delay pushes.
 func checkMonotonic(h *history, r *read) string {
-	counts := func(r *read) bool { return r.ordinary() && r.err == nil && !h.mayBeStale(r) }
+	counts := func(r *read) bool { return r.lacksOptions() && r.err == nil && !h.mayBeStale(r) }
 	follows := func(events []action) bool { return h.sourced() && h.affected(everyNode, 0, r.ended.at, events...) }
 	outages := []action{cut, fillRedis, refusal}
 	covered := with(outages, delayPushes, lagBus, freezeLink)

@@ -121,7 +121,7 @@ func checkMirrorAsks(h *history, r *read) string {
 // mayWait reports whether a read of a mirror may need the network: for a bound of its own, after a fence, or after a write of its node.
 func (h *history) mayWait(r *read) bool {
 	from, to := r.began.at, r.ended.at
-	return r.strict() || r.inner || !h.calm(from, to) || h.overfilled(r) || h.anyLeased(r) || slices.ContainsFunc(h.calls, func(c *call) bool {
+	return r.demanding() || r.inner || !h.calm(from, to) || h.overfilled(r) || h.anyLeased(r) || slices.ContainsFunc(h.calls, func(c *call) bool {
 		writes := c.cache == mirrored && slices.Contains(writeActions, c.do)
 		pending := writes && c.err != nil && c.overlaps(from-h.leaseTTL(), to)
 		return c.node == r.node && (pending || (writes || c.do == fence || c.do == request) && c.overlaps(from-h.margin(), to))

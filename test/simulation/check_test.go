@@ -94,6 +94,9 @@ var mutants = map[string]mutant{
 	"bounded staleness":   {losingPushes(step{after: 1100 * ms, do: get}), nil},
 	"Fresh":               {losingPushes(step{after: 5 * ms, do: get, bound: fresh}), nil},
 	"Fence":               {losingPushes(step{after: 5 * ms, do: get, bound: afterFence}), nil},
+	"handlers read earlier writes": {
+		losingPushes(step{after: 5 * ms, do: get, bound: inHandler}), nil,
+	},
 	"no stale fill": {
 		scenario{steps: []step{{do: getItem}, {after: 20 * ms, do: invalidate, node: 1}, {after: 100 * ms, do: getItem}}},
 		returnFirst(1),

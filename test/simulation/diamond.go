@@ -95,7 +95,7 @@ func checkComputedOnce(h *history) string {
 			if other.began.at >= c.began.at && other.began.before(m.began) {
 				readers++
 			}
-			if other != c && other.strict() && other.overlaps(c.began.at-2*maxLevel*h.config.LoadTimeout, m.began.at) {
+			if other != c && other.demanding() && other.overlaps(c.began.at-2*maxLevel*h.config.LoadTimeout, m.began.at) {
 				strict++
 			}
 		}

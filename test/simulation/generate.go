@@ -103,7 +103,7 @@ func drawStyle(t *rapid.T, s *settings) style {
 		events:    []action{draw(t, events...), draw(t, events...)}[:draw(t, 2, 1, 1, 2, 0)],
 		writes:    []action{draw(t, writes...), draw(t, writes...)}[:draw(t, 2, 1, 2, 0)],
 		reads:     []action{getItem, draw(t, getItem, get, getMany, warm), draw(t, getItem, get, getMany, getMany)},
-		bounds:    []bound{"", "", draw(t, "", fresh, afterFence, afterFence, bounded)},
+		bounds:    []bound{"", "", draw(t, "", fresh, afterFence, afterFence, bounded, inHandler)},
 		bypasses:  []nearcache.Bypass{0, 0, draw(t, bypasses...)},
 		deadlines: []time.Duration{0, draw(t, 0, 100*ms, 100*ms, 500*ms, 20*ms, ms)},
 		key:       draw(t, 0, 0, absentKey, absentKey, largeKey),
@@ -121,7 +121,7 @@ func drawStyle(t *rapid.T, s *settings) style {
 	}
 	if drawn.races = draw(t, false, true, true); drawn.races {
 		drawn.writes = append(drawn.writes, s.typicalWrites(focus)...)
-		drawn.bounds, drawn.batch = append(drawn.bounds, draw(t, fresh, "", afterFence, bounded)), hotKeys
+		drawn.bounds, drawn.batch = append(drawn.bounds, draw(t, fresh, "", afterFence, bounded, inHandler)), hotKeys
 	} else if drawn.oneTick = oneIn(t, 2) && s.latency == 0; drawn.oneTick { // only strict reads can tell the order within a tick
 		drawn.events, drawn.bounds = append(drawn.events, delayPushes), append(drawn.bounds, fresh, fresh, afterFence)
 	}

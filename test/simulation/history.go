@@ -94,7 +94,8 @@ type call struct {
 
 	transaction *call // the read whose transaction its context has, or nil
 
-	requested moment // when the request of a read began, if its Guard reported no error; otherwise zero
+	requested moment // when the request of a read began, or its message was published; otherwise zero
+	unfenced  bool   // the Guard of that request has reported an error
 	responded moment // when the user got the response of a write
 }
 
@@ -287,14 +288,20 @@ func (c *call) ofLoader() bool { return c.inner && c.within == nil }
 // cannotWait reports whether a read must do with what its node holds.
 func (c *call) cannotWait() bool { return c.bypassed&nearcache.BypassRedis != 0 || c.left }
 
-// ordinary reports whether a read has no options and no bypass. The read of a computation has the staleness bound of
-// that computation's readers.
-func (c *call) ordinary() bool { return c.bypassed == 0 && !c.strict() && c.within == nil }
+// lacksOptions reports whether a read has no options and no bypass. The read of a computation has the staleness bound
+// of that computation's readers.
+func (c *call) lacksOptions() bool { return c.bypassed == 0 && !c.strict() && c.within == nil }
+
+// ordinary reports whether a read lacks options, and follows neither a message nor a failed fence.
+func (c *call) ordinary() bool { return c.lacksOptions() && !c.demanding() }
 
 // strict reports whether a read has a bound of its own, which no policy may exceed.
 func (c *call) strict() bool {
 	return c.bound == fresh || c.bound == bounded || c.bypass&nearcache.BypassL1 != 0
 }
+
+// demanding reports whether a read may refuse what L1 holds, although that is within MaxStaleness.
+func (c *call) demanding() bool { return c.strict() || c.bound == inHandler || c.unfenced }
 
 // mayBeStrict also covers the read of a computation, which may pass on the staleness bound of its caller.
 func (c *call) mayBeStrict() bool {

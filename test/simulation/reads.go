@@ -24,6 +24,8 @@ func (w *world) startReads(s step) {
 				switch s.bound {
 				case inSession:
 					w.readInSession(c)
+				case inHandler:
+					w.readInHandler(c)
 				case afterFence:
 					w.fence(n, s)
 					fallthrough

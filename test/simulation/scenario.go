@@ -66,6 +66,7 @@ const (
 	bounded    bound = "bounded"    // MaxStaleness(readBound)
 	afterFence bound = "afterFence" // Client.Fence, then a read with the default bound
 	inSession  bound = "inSession"  // a request of the user who has made the writes: see session.go
+	inHandler  bound = "inHandler"  // with the context of a message's handler: see handler.go
 
 	readBound = 50 * ms
 )

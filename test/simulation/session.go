@@ -59,9 +59,7 @@ func (w *world) readInSession(c *call) {
 	})
 	w.fleet[c.node].serve(context.WithValue(w.ctx, callerKey{}, callSpan{call: begin}), token, func(ctx context.Context) {
 		w.record(func(now moment) { begin.ended = now })
-		if begin.err == nil {
-			c.requested = begin.began
-		}
+		c.requested, c.unfenced = begin.began, begin.err != nil
 		w.read(ctx, c)
 	})
 }
