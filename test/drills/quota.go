@@ -33,6 +33,7 @@ const (
 // quotaSettings are the flags of the quota events.
 type quotaSettings struct {
 	Busy     float64       // the share of its limit that a warm node uses
+	Margin   bool          // also search for the highest share, in the events that have a margin
 	Traced   bool          // every request has a sampled span
 	Distance time.Duration // added to each round trip
 	Profiles string        // a folder for each node's CPU profile, or ""
@@ -46,14 +47,36 @@ type quotaDrill struct {
 	running sync.WaitGroup // the requests and the writes
 
 	paused, spiking atomic.Bool
+	sent            atomic.Int64 // requests
 	lostAt          atomic.Int64 // when Redis last lost its data, in Unix nanoseconds
 }
 
 // runQuota does a quotaEvent, and returns the outcome of each way to read.
-func runQuota(ctx context.Context, request drillRequest) (_ []*outcome, err error) {
-	e := eventNamed(request.Event)
+func runQuota(ctx context.Context, request drillRequest) (outcomes []*outcome, err error) {
+	ways := waysNamed(request.Clients)
+	courses, err := request.quotaRound(ctx, plansOf(ways, request.Quota.Busy), aftermath)
+	if err != nil {
+		return nil, err
+	}
+	if eventNamed(request.Event).hasMargin && request.Quota.Margin && !request.Untimed {
+		request.Quota.Profiles = "" // keeps those of the first round
+		if err := findMargins(ctx, courses, ways, request.Quota.Busy, request.quotaRound); err != nil {
+			return nil, err
+		}
+	}
+	for i, way := range ways {
+		outcomes = append(outcomes, judgeQuota(way.name, courses[i], request.Untimed))
+	}
+	return outcomes, nil
+}
+
+// quotaRound does the event once, with new servers and nodes. It watches the nodes for a time after the event.
+func (r drillRequest) quotaRound(
+	ctx context.Context, nodes []nodePlan, watch time.Duration,
+) (courses []*course, err error) {
+	e := eventNamed(r.Event)
 	d := new(quotaDrill)
-	d.site, err = openSite(ctx, cmp.Or(e.topology, request.Topology), e, settingsOf(request.Seed, e))
+	d.site, err = openSite(ctx, cmp.Or(e.topology, r.Topology), e, settingsOf(r.Seed, e))
 	defer func() { err = errors.Join(err, d.close()) }()
 	if err != nil {
 		return nil, err
@@ -63,43 +86,42 @@ func runQuota(ctx context.Context, request drillRequest) (_ []*outcome, err erro
 		return nil, err
 	}
 	defer d.admin.Close()
-	for _, way := range waysNamed(request.Clients) {
-		n, err := d.startNode(ctx, way, request)
+	for _, plan := range nodes {
+		n, err := d.startNode(ctx, plan, r)
 		if err != nil {
 			return nil, err
 		}
 		defer n.close()
 		d.nodes = append(d.nodes, n)
 	}
-	began, ended, err := d.underTraffic(ctx, request, e.quota)
+	began, ended, err := d.underTraffic(ctx, r.Seed, e.quota, watch)
 	if err != nil {
 		return nil, err
 	}
-	var outcomes []*outcome
 	for _, n := range d.nodes {
-		course, err := n.course(began, ended)
+		course, err := n.course(began, ended, watch)
 		if err != nil {
 			return nil, err
 		}
-		outcomes = append(outcomes, judgeQuota(n.way.name, course, request.Untimed))
+		courses = append(courses, course)
 	}
-	return outcomes, ctx.Err()
+	return courses, ctx.Err()
 }
 
-// underTraffic sets the limits, does the event, and waits for the aftermath. It returns when the event began and ended.
+// underTraffic sets the limits, does the event, and waits for watch. It returns when the event began and ended.
 func (d *quotaDrill) underTraffic(
-	ctx context.Context, request drillRequest, event quotaEvent,
+	ctx context.Context, seed uint64, event quotaEvent, watch time.Duration,
 ) (began, ended time.Time, err error) {
 	traffic, stopTraffic := context.WithCancel(ctx)
 	defer rig.MustEnd("requests", d.running.Wait)
 	defer stopTraffic()
-	d.running.Go(func() { d.sendRequests(traffic, request.Seed) })
+	d.running.Go(func() { d.sendRequests(traffic, seed) })
 	for _, n := range d.nodes {
-		d.running.Go(func() { n.changeItems(traffic, request.Seed) })
+		d.running.Go(func() { n.changeItems(traffic, seed) })
 	}
 
 	time.Sleep(time.Second) // the first requests grow the stacks and the pools
-	limits, err := d.calibrate(request.Quota.Busy)
+	limits, err := d.calibrate()
 	if err != nil {
 		return began, ended, err
 	}
@@ -109,13 +131,13 @@ func (d *quotaDrill) underTraffic(
 	err = event(ctx, d)
 	ended = time.Now()
 	if err == nil {
-		err = background.Pause(ctx, aftermath+pageDeadline)
+		err = background.Pause(ctx, watch+pageDeadline)
 	}
 	return began, ended, errors.Join(err, lift())
 }
 
-// calibrate measures the CPU time of each node, and returns limits of which the nodes use the share busy.
-func (d *quotaDrill) calibrate(busy float64) (limits []*cpuLimit, err error) {
+// calibrate measures the CPU time of each node, and returns limits of which the nodes use their planned shares.
+func (d *quotaDrill) calibrate() (limits []*cpuLimit, err error) {
 	for _, n := range d.nodes {
 		l := &cpuLimit{process: n.command.Process}
 		if l.used, err = cpuTime(l.process.Pid); err != nil {
@@ -123,13 +145,16 @@ func (d *quotaDrill) calibrate(busy float64) (limits []*cpuLimit, err error) {
 		}
 		limits = append(limits, l)
 	}
+	before := d.sent.Load()
 	time.Sleep(calibration)
+	// Chance varies the number of requests by 7 %, which is more than a step of the margin.
+	usualTime := time.Duration(d.sent.Load()-before) * time.Second / pageRate
 	for i, l := range limits {
 		used, err := cpuTime(l.process.Pid)
 		if err != nil {
 			return nil, err
 		}
-		cores := float64(used-l.used) / float64(calibration) / busy
+		cores := float64(used-l.used) / float64(usualTime) / d.nodes[i].busy
 		d.nodes[i].cores = cores
 		l.share = time.Duration(cores * float64(quotaPeriod))
 		l.budget, l.used, l.renewed = l.share, used, time.Now()
@@ -160,6 +185,7 @@ func (d *quotaDrill) sendRequests(ctx context.Context, seed uint64) {
 		for i := range items {
 			items[i] = int(popular.Uint64())
 		}
+		d.sent.Add(1)
 		for _, n := range d.nodes {
 			d.running.Go(func() { n.request(items, &d.lostAt) })
 		}

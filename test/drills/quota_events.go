@@ -16,8 +16,8 @@ const (
 )
 
 var quotaEvents = []*drillEvent{
-	{name: "quota-pause", quota: pauseNodes},
-	{name: "quota-hang", quota: hangRedis},
+	{name: "quota-pause", quota: pauseNodes, hasMargin: true},
+	{name: "quota-hang", quota: hangRedis, hasMargin: true},
 	{name: "quota-empty", quota: hangAndReturnEmpty},
 	{name: "quota-spike", quota: spike(3 * time.Second)},
 	{name: "quota-long-spike", quota: spike(6 * time.Second)},

@@ -16,10 +16,20 @@ import (
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
+// A nodePlan says how a node reads, and what share of its limit it uses while it is warm.
+type nodePlan struct {
+	way  *readWay
+	busy float64
+}
+
+func plansOf(ways []*readWay, busy float64) []nodePlan {
+	return lists.Map(ways, func(way *readWay) nodePlan { return nodePlan{way: way, busy: busy} })
+}
+
 // A limitedNode is an instance that serves pages under a CPU limit, with the drill's records about it.
 type limitedNode struct {
 	*instance
-	way   *readWay
+	nodePlan
 	cores float64 // the limit
 
 	write       func(ctx context.Context, item int) error // tells the cache that a row has changed
@@ -42,9 +52,10 @@ type answer struct {
 }
 
 // startNode starts an instance and its writer, and fills the cache.
-func (d *quotaDrill) startNode(ctx context.Context, way *readWay, request drillRequest) (_ *limitedNode, err error) {
+func (d *quotaDrill) startNode(ctx context.Context, plan nodePlan, request drillRequest) (_ *limitedNode, err error) {
+	way := plan.way
 	config := pageConfig{Service: d.serviceConfig(way.name)}
-	n := &limitedNode{way: way, closeWriter: func(context.Context) error { return nil }}
+	n := &limitedNode{nodePlan: plan, closeWriter: func(context.Context) error { return nil }}
 	defer func() {
 		if err != nil {
 			n.close()
@@ -121,9 +132,9 @@ func (n *limitedNode) request(items []int, lostAt *atomic.Int64) {
 	}
 }
 
-// course sums up the requests from the beginning of the event until the end of the aftermath.
-func (n *limitedNode) course(began, ended time.Time) (*course, error) {
-	c := courseOf(n.answers, began, ended)
+// course sums up the requests from the beginning of the event until watch after its end.
+func (n *limitedNode) course(began, ended time.Time, watch time.Duration) (*course, error) {
+	c := courseOf(n.answers, began, ended, watch)
 	c.Cores, c.Stale = n.cores, n.stale
 	return c, cmp.Or(n.trouble, n.service.Call("pages.Report", true, &c.Report))
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"slices"
 	"testing"
 	"time"
@@ -35,7 +36,7 @@ func TestQuotaRule(t *testing.T) {
 		"reads a stale item":    {way: "batch", stale: "item 1", want: []check{staleRead}},
 		"the plain client":      {way: plainGoRedis, bad: numbers(0, 30)},
 	} {
-		c := courseOf(answersOf(ended, test.bad...), ended, ended)
+		c := courseOf(answersOf(ended, test.bad...), ended, ended, aftermath)
 		c.Stale = test.stale
 		o := judgeQuota(test.way, c, false)
 		if got := lists.Map(o.Findings, func(f finding) check { return f.Check }); !slices.Equal(got, test.want) {
@@ -64,5 +65,37 @@ func TestLimitRepaysOverdraftsAndKeepsNoSavings(t *testing.T) {
 		if l.charge(began.Add(step.at), step.used); l.budget != step.want {
 			t.Errorf("the budget after %v is %v, want %v", step.at, l.budget, step.want)
 		}
+	}
+}
+
+// Each way recovers up to its own share. The last one also reads a stale item, but only in a later round.
+func TestThreeMoreRoundsFindEachMargin(t *testing.T) {
+	limits := []float64{0.2, 0.3, 0.62, 0.65, 0.8, 0.99}
+	want := []string{"none", "30 %", "60 %", "65 %", "80 %", "95 %"}
+	ways, ended, rounds := readWays[:len(limits)], time.Now(), 0
+	round := func(_ context.Context, nodes []nodePlan, watch time.Duration) ([]*course, error) {
+		rounds++
+		return lists.Map(nodes, func(n nodePlan) *course {
+			badSeconds := int(marginLimit / time.Second)
+			if n.busy > limits[slices.Index(ways, n.way)] {
+				badSeconds++
+			}
+			c := courseOf(answersOf(ended, numbers(0, badSeconds)...), ended, ended, watch)
+			if n.busy > 0.9 {
+				c.Stale = "item 1"
+			}
+			return c
+		}), nil
+	}
+	courses, _ := round(t.Context(), plansOf(ways, 0.65), aftermath)
+	if err := findMargins(t.Context(), courses, ways, 0.65, round); err != nil {
+		t.Fatal(err)
+	}
+	got := lists.Map(courses, func(c *course) string { return c.Margin.String() })
+	if !slices.Equal(got, want) || rounds != 4 {
+		t.Errorf("%d rounds find %v, want %v", rounds, got, want)
+	}
+	if courses[len(courses)-1].Stale == "" {
+		t.Error("a stale read of a later round is lost")
 	}
 }

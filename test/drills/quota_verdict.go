@@ -18,6 +18,7 @@ type course struct {
 	Seconds                []second
 	Stale                  string // the first read beyond the staleness bound
 	Report                 pageReport
+	Margin                 margin // nil unless the drill has searched for it
 }
 
 // A second counts the requests that were sent in one second after the end of the cause.
@@ -25,11 +26,11 @@ type second struct{ Sent, Prompt int }
 
 func (s second) mostlyPrompt() bool { return 2*s.Prompt >= s.Sent }
 
-func courseOf(answers []answer, began, ended time.Time) *course {
-	c := &course{Seconds: make([]second, aftermath/time.Second)}
+func courseOf(answers []answer, began, ended time.Time, watch time.Duration) *course {
+	c := &course{Seconds: make([]second, watch/time.Second)}
 	for _, a := range answers {
 		after := a.sent.Sub(ended)
-		if a.sent.Before(began) || after >= aftermath {
+		if a.sent.Before(began) || after >= watch {
 			continue
 		}
 		c.Requests++
@@ -116,6 +117,7 @@ func quotaTable(reports []drillReport, expected expectations, verbose bool) stri
 		}
 	}
 	_ = table.Flush() // a Builder never fails
+	b.WriteString(marginTable(reports))
 	if verbose {
 		b.WriteString("\n" + logs.String())
 	}

@@ -126,6 +126,7 @@ func drillFlags() *drillOptions {
 	flag.BoolVar(&o.verbose, "v", false, "also print each instance of an expected failure, and the logs of quota events")
 	flag.IntVar(&o.parallel, "parallel", 4, "how many run side by side")
 	flag.Float64Var(&o.quota.Busy, "busy", 0.65, "in quota events, the share of its CPU limit that a warm node uses")
+	flag.BoolVar(&o.quota.Margin, "margin", true, "in quota-pause and quota-hang, also find the highest share that recovers")
 	flag.BoolVar(&o.quota.Traced, "traced", false, "in quota events, trace every request")
 	flag.DurationVar(&o.quota.Distance, "distance", 0, "in quota events, add this to each round trip")
 	flag.StringVar(&o.quota.Profiles, "profiles", "", "in quota events, write each node's CPU profile to this folder")
