@@ -68,7 +68,9 @@ func (c *dedicatedConn) connect(
 		option.SelectDB, option.ClientNoTouch = redis.SelectDB, redis.ClientNoTouch
 		option.RingScaleEachConn, option.WriteBufferEachConn = readRingScale, 32<<10
 	}
-	option.Dialer.Timeout = redis.Dialer.Timeout
+	// ctx limits the HELLO of rueidis too, and may outlast Dialer.Timeout.
+	option.Dialer.Timeout = redis.Dialer.Timeout + time.Minute
+
 	option.Dialer.KeepAlive = -1 // disables rueidis's background PING, which could overlap a heartbeat
 
 	if redis.AuthCredentialsFn != nil {
@@ -93,14 +95,16 @@ func (c *dedicatedConn) connect(
 		if !dedicating.Load() {
 			return nil, errNoPipeline
 		}
-		raw, err := dial.Connect(ctx, redis)
+		dialing, cancel := withTimeout(ctx, redis.Dialer.Timeout, dialerTimeout) // a dial function may need a deadline
+		defer cancel()
+		raw, err := dial.Connect(dialing, redis)
 		if errors.Is(err, dial.ErrSlowCredentials) {
 			c.failure = &LinkError{Address: address, Step: "AuthCredentialsFn", Kind: ErrLinkDown, Cause: err}
 			return nil, err
 		}
 		if err != nil {
 			c.failure = &LinkError{
-				Address: address, Step: "connect", Kind: ErrLinkDown, Cause: causeOf(ctx, err),
+				Address: address, Step: "connect", Kind: ErrLinkDown, Cause: causeOf(dialing, err),
 				Advice: dial.Remedy(err),
 			}
 			return nil, err

@@ -112,3 +112,31 @@ func TestStarvedReadersStopWaitingForABrokerThatStaysSlow(t *testing.T) {
 		}
 	})
 }
+
+// The replies of the handshake together take longer than Dialer.Timeout.
+func TestOnlyAStarvedNodeOutwaitsALateHandshake(t *testing.T) {
+	bothWays(t, func(t *testing.T, starved bool) {
+		n := newNode(t, setup{options: func(o *nearcache.Options) { o.Redis.Dialer.Timeout = 500 * ms }})
+		n.starved.Store(starved)
+		n.redis.DelayReplies(400 * ms)
+		n.redis.Cut(memory.Links)
+		time.Sleep(5 * time.Second)
+		if live := n.client.Stats().Link.Live; live != starved {
+			t.Errorf("the connection is live: %v\n%s", live, n.log.String())
+		}
+	})
+}
+
+func TestStarvedNodeGivesUpASilentHandshake(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
+		n.starved.Store(true)
+		n.redis.Freeze(memory.Links)
+		defer n.redis.Freeze(memory.None)
+		n.redis.Cut(memory.Links)
+		time.Sleep(3*nearcache.DefaultRemoteTimeout + patience)
+		if n.logged("no reply within 2s (Options.Redis.Dialer.Timeout)") == 0 {
+			t.Errorf("the attempt has not ended:\n%s", n.log.String())
+		}
+	})
+}
