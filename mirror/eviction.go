@@ -86,7 +86,7 @@ func (m *mirror) evictions() []touch.Eviction {
 func (m *mirror) watchEviction(ctx context.Context) {
 	var policy string
 	reports := m.evictions()
-	m.locked(func() { policy = m.exposure.observe(reports) })
+	m.locked(func() { policy = m.observe(reports) })
 	if policy != "" && policy != m.loop.loggedPolicy {
 		m.loop.loggedPolicy = policy
 		m.node.Logger.LogAttrs(usercode.Advice(ctx), slog.LevelWarn,

@@ -12,7 +12,7 @@ import (
 func PrintsWithout[T any](t testing.TB, options T, secret string, useful ...string) {
 	t.Helper()
 	forms := map[string]any{"a value": options, "a pointer": &options, "a field": struct{ Cache T }{options}}
-	spellings := []string{secret, fmt.Sprintf("%x", secret), strings.Trim(fmt.Sprint([]byte(secret)), "[]")}
+	spellings := []string{secret, fmt.Sprintf("%x", secret), strings.Trim(fmt.Sprintf("%d", []byte(secret)), "[]")}
 	for form, value := range forms {
 		var text, json strings.Builder
 		slog.New(slog.NewTextHandler(&text, nil)).Info("start", "options", value)
