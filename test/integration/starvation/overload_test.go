@@ -158,7 +158,7 @@ func TestOnlyAnOverloadedNodeOutwaitsALateReadOfATrackedKey(t *testing.T) {
 
 // The tests below are the victims: the node is late, but Redis is at fault too.
 
-func TestOverloadedReaderHedgesOnceRedisIsSilent(t *testing.T) {
+func TestOverloadedReaderHedgesWhileRedisIsFrozen(t *testing.T) {
 	t.Parallel()
 	for name, frozen := range map[string]memory.Connections{"all connections": memory.All, "data": memory.Data} {
 		RunVirtual(t, name, func(t *testing.T) {
@@ -167,7 +167,7 @@ func TestOverloadedReaderHedgesOnceRedisIsSilent(t *testing.T) {
 			n.overload(t)
 			n.redis.Freeze(frozen)
 			defer n.redis.Freeze(memory.None)
-			time.Sleep(time.Second)
+			time.Sleep(ms) // for the replies in transit
 			for _, key := range Numbered("item", 30) {
 				n.source.Set(key, "old")
 				_, err := n.cache.Get(within(t, 3*period), key)
