@@ -34,9 +34,9 @@ type layout struct {
 	err    error // if set, the other fields are zero
 	decode decoder
 
-	expiryAt, elementsAt, lengthAt uintptr // offsets in a RedisMessage
+	expiryAt, elementsAt, textAt, lengthAt uintptr // offsets in a RedisMessage
 
-	null, hitArray, fetchedArray rueidis.RedisMessage
+	null, zero, emptyText, hitArray, fetchedArray rueidis.RedisMessage
 }
 
 // A decoder is RedisMessage.CacheUnmarshalView. Tests imitate other versions of rueidis with their own.
@@ -67,10 +67,13 @@ func FailCheck() (restore func()) {
 func Null() rueidis.RedisMessage { return current.Load().null }
 
 // Integer returns an integer reply whose IsCacheHit is true.
-func Integer(n int64) rueidis.RedisMessage { return current.Load().scalar(':', n, "") }
+func Integer(n int64) rueidis.RedisMessage { return current.Load().integer(n) }
 
 // String returns a string reply whose IsCacheHit is true.
 func String(text string) rueidis.RedisMessage { return current.Load().text('$', text) }
+
+// SharedString is String without an allocation. The reply shares the bytes of text, and AsBytes exposes them.
+func SharedString(text string) rueidis.RedisMessage { return current.Load().sharedText(text) }
 
 // Error returns an error reply, or nil if Check fails.
 func Error(text string) *rueidis.RedisError {
@@ -146,6 +149,23 @@ func (l *layout) text(kind byte, text string) rueidis.RedisMessage {
 	return l.scalar(kind, int64(len(text)), text)
 }
 
+func (l *layout) integer(n int64) rueidis.RedisMessage {
+	message := l.zero
+	if l.err == nil {
+		*field[int64](&message, l.lengthAt) = n
+	}
+	return message
+}
+
+func (l *layout) sharedText(text string) rueidis.RedisMessage {
+	message := l.emptyText
+	if l.err == nil && text != "" {
+		*field[*byte](&message, l.textAt) = unsafe.StringData(text)
+		*field[int64](&message, l.lengthAt) = int64(len(text))
+	}
+	return message
+}
+
 func (l *layout) array(elements []rueidis.RedisMessage, hit bool) rueidis.RedisMessage {
 	if l.err != nil {
 		return rueidis.RedisMessage{}
@@ -200,7 +220,7 @@ func inspect(decode decoder) (l *layout) {
 		}
 	}()
 	l = &layout{decode: decode}
-	for _, step := range []func() error{l.checkScalars, l.findFields, l.checkFields} {
+	for _, step := range []func() error{l.checkScalars, l.findFields, l.findText, l.checkFields} {
 		if err := step(); err != nil {
 			return &layout{err: err}
 		}
@@ -252,11 +272,27 @@ func (l *layout) findFields() error {
 	return nil
 }
 
+// findText finds the field that points to the bytes of a string.
+func (l *layout) findText() error {
+	message := l.text('$', "text")
+	text, _ := message.ToString()
+	var found bool
+	if l.textAt, found = offsetOf(&message, unsafe.StringData(text)); !found {
+		return errFields
+	}
+	l.zero, l.emptyText = l.scalar(':', 0, ""), l.text('$', "")
+	return nil
+}
+
 // checkFields writes each field, and reads it back through the public API.
 func (l *layout) checkFields() error {
 	const pxat = 1_700_000_000_123
+	integer := l.integer(-2)
+	if n, _ := integer.ToInt64(); n != -2 {
+		return errFields
+	}
 	for _, hit := range []bool{true, false} {
-		array := l.array([]rueidis.RedisMessage{l.text('$', "a"), l.null, l.text('$', "b")}, hit)
+		array := l.array([]rueidis.RedisMessage{l.text('$', "a"), l.null, l.sharedText("b")}, hit)
 		l.setExpiry(&array, pxat)
 		texts, _ := array.AsStrSlice()
 		if !slices.Equal(texts, []string{"a", "", "b"}) || array.IsCacheHit() != hit || array.CachePXAT() != pxat {
