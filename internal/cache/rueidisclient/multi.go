@@ -103,10 +103,10 @@ func (r *Client) readAll(ctx context.Context, multi []rueidis.CacheableTTL) (res
 		var reply *dropin.CachedReply
 		var err error
 		if !b.keys[parts[at]] {
-			reply, err = r.replies.Lookup(ctx, parts, at, &q)
+			reply, err = r.replies.Lookup(ctx, parts, at, multi[i].TTL, &q)
 		}
 		if reply != nil {
-			results[i] = rueidis.NewResult(*reply.Message(), nil)
+			results[i] = rueidis.NewResult(reply.MessageFor(parts, multi[i].TTL), nil)
 			hits++
 			continue
 		}

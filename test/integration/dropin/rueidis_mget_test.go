@@ -46,7 +46,7 @@ func TestOnlyTheConfirmedReplyHitsAfterAnMGet(t *testing.T) {
 			}
 			hits := func() bool {
 				q := replies.Query(t.Context(), -1)
-				reply, err := replies.Lookup(t.Context(), c.read, 1, &q)
+				reply, err := replies.Lookup(t.Context(), c.read, 1, time.Hour, &q)
 				Check(t, err)
 				return reply != nil
 			}
