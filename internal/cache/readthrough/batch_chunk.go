@@ -2,7 +2,6 @@ package readthrough
 
 import (
 	"cmp"
-	"context"
 
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -73,15 +72,11 @@ func (r *read) chunkSize(keys []keyRead) int {
 func (r *read) fetchChunk(flights []*flight) (late bool) {
 	now := localcache.Now()
 	if !r.mayActDuringFetch(now) {
-		r.guarded(flights, func() { r.fetch(r.ctx, flights) })
+		r.drive(r.ctx, flights)
 		return false
 	}
-	r.addReader()
 	done := make(chan struct{})
-	r.detach(flights, func(ctx context.Context) {
-		defer close(done)
-		r.fetch(ctx, flights)
-	})
+	r.driveAside(flights, done)
 	times := &r.plan.schedule
 	acts := earlier(cmp.Or(times.check, times.fallBack), times.half)
 	hedges := acts == times.half

@@ -77,6 +77,6 @@ func (e *executor) linger(ctx context.Context) {
 
 // joinsBatchUnleased reports whether a key whose lease another node has got joins its batch's loader call anyway. It
 // does if it has waited for a load before, because another wait could cost another call of LoadMany.
-func (e *executor) joinsBatchUnleased(a *attempt) bool {
-	return e.plan.loadsBatches() && a.waited
+func (e *executor) joinsBatchUnleased(f *flight) bool {
+	return e.plan.loadsBatches() && f.waited
 }

@@ -28,25 +28,24 @@ var errBusDown = errors.New("the bus is down")
 
 // checkBus treats loads as during an outage of Redis while the broker is down: L1 caches their results for
 // at most MaxStaleness. A bus that was closed is no outage, and L1 then caches nothing.
-func (e *executor) checkBus(_ context.Context, attempts []*attempt) []*attempt {
+func (e *executor) checkBus(_ context.Context, attempts []*attempt) {
 	for _, a := range attempts {
 		if !a.from.Shard.Live() && !e.Node.Peers.BusClosed() {
 			a.noLeaseReason = errBusDown
 		}
 	}
-	return attempts
 }
 
 func (e *executor) storeInL1(_ context.Context, attempts []*attempt) {
 	for _, a := range attempts {
 		// An overlapping flight may have filled L1 since this one began. After a noLeaseReason, outage.go handles that.
-		a.replaces = a.noLeaseReason == nil
+		a.setReplaces(a.noLeaseReason == nil)
 		switch {
 		case a.noLeaseReason != nil:
 			e.cacheUnleased(a)
 		case a.encoded.ok && !e.lag.Within(a.Key, a.began):
 			loaded := l2.Reply{TTL: l2.NoExpiry, Fetched: a.began, Shard: a.from.Shard}
-			e.fill(a.flight, a.outcome, a.encoded.entry, &loaded)
+			e.fill(a.Fetch, a.outcome, a.encoded.entry, &loaded)
 		}
 		e.dropOutdated(a)
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
@@ -14,6 +16,7 @@ import (
 type executor struct {
 	*Pipeline
 	plan     plan
+	span     trace.SpanContext // the caller's
 	timeouts send.Timeouts
 	queue    queue
 	caller   caller

@@ -45,7 +45,7 @@ func TestEndedFlightKeepsNoEarlierFlightAlive(t *testing.T) {
 
 func linkToNewFlight(f *flight, link func(*flight, *claim)) weak.Pointer[flight] {
 	earlier := new(flight)
-	link(f, &claim{Result: sharedResult{status: &earlier.status, call: earlier}})
+	link(f, &claim{Result: sharedResult{status: &earlier.status, call: &earlier.Flight}})
 	return weak.Make(earlier)
 }
 

@@ -1,7 +1,6 @@
 package readthrough
 
 import (
-	"context"
 	"slices"
 	"time"
 
@@ -34,13 +33,10 @@ func (r *read) sendRest(rest []keyRead) {
 	if len(flights) == 0 {
 		return
 	}
-	waited := max(r.hedgeDelay()-r.patience(), 0)
-	for _, f := range flights {
-		f.status.backdate(waited)
-	}
+	backdate(flights, max(r.hedgeDelay()-r.patience(), 0))
 	// One fetch would send its round trips one after the other, and so take longer than late chunks, which overlap.
 	keysPerFetch := max(r.chunkSize(rest), 1+(len(flights)-1)/background.MaxParallel)
 	for some := range slices.Chunk(flights, keysPerFetch) {
-		r.detach(some, func(ctx context.Context) { r.fetch(ctx, some) })
+		r.driveAside(some, nil)
 	}
 }

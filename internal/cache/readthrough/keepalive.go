@@ -48,8 +48,8 @@ func (e *executor) watchHolder(ctx context.Context, f *flight) localcache.Instan
 		f.status.set(p)
 	}
 	publish()
-	var until localcache.Instant
-	f.leases.unresponsive, until = e.Node.Remote.Holders.Silent(ctx, holder, &f.reply)
+	silent, until := e.Node.Remote.Holders.Silent(ctx, holder, &f.reply)
+	f.leases.noteHolder(silent)
 	publish()
 	if until == localcache.Never {
 		return 0

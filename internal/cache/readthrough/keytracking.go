@@ -20,11 +20,11 @@ import (
 // withRegistration returns the context for a fetch. With per-key tracking, that context says whether Redis should track
 // all the keys, or only those that exist. needsPush means that the flights may wait for a lease, and so need the
 // invalidation at its end.
-func (e *executor) withRegistration(ctx context.Context, flights []*flight, needsPush bool) context.Context {
+func (e *executor) withRegistration(ctx context.Context, fetches []*Fetch, needsPush bool) context.Context {
 	switch {
 	case !e.Node.Servers.Capabilities().RegistersKeys, e.Flags()&Untracked != 0:
 		return ctx
-	case (e.plan.leasesMissing() || e.plan.expected) && !slices.ContainsFunc(flights, e.skipsWrite):
+	case (e.plan.leasesMissing() || e.plan.expected) && !slices.ContainsFunc(fetches, e.skipsWrite):
 		return send.Registering(ctx, send.AllKeys)
 	case e.plan.strategy.fillsL1 || needsPush:
 		return send.Registering(ctx, send.ExistingKeys)
@@ -34,12 +34,12 @@ func (e *executor) withRegistration(ctx context.Context, flights []*flight, need
 
 // skipsWrite reports whether the flight will set no lease even if its key is missing. That is so during
 // FailSafe.RetryAfter, and while the server refuses writes.
-func (e *executor) skipsWrite(f *flight) bool {
+func (e *executor) skipsWrite(f *Fetch) bool {
 	return e.backsOff(f) || f.from.Send.Refusals.Refuses(send.Writes)
 }
 
 // noteRegistration records whether the flight's latest fetch may have left a missing key in Redis's tracking table.
-func (f *flight) noteRegistration(ctx context.Context) {
+func (f *Fetch) noteRegistration(ctx context.Context) {
 	switch {
 	case !f.from.Capabilities().RegistersKeys:
 	case f.reply.MayLeaveRegistration(ctx):
@@ -49,6 +49,9 @@ func (f *flight) noteRegistration(ctx context.Context) {
 	}
 }
 
+// noteLeased records that the flight has written its key, which has ended the registration.
+func (f *Fetch) noteLeased() { f.registeredAbsent.Store(false) }
+
 // Outdated reports whether the record is a not-found result for a key that Redis does not track, and was fetched before
 // notBefore. Redis sends no invalidation when such a key is created, so the watermark says nothing about the record.
 // notBefore is the later of the read's staleness limit and the server's last fence.
@@ -57,7 +60,7 @@ func (r *Record) Outdated(notBefore localcache.Instant) bool {
 }
 
 // endRegistration removes a missing key from Redis's tracking table, if the flight has registered it and set no lease.
-func (p *Pipeline) endRegistration(f *flight) {
+func (p *Pipeline) endRegistration(f *Fetch) {
 	if f.registeredAbsent.Swap(false) {
 		p.Node.Remote.Registrations.End(p.Keys.Full(f.key))
 	}

@@ -25,7 +25,7 @@ func (e *executor) skipLoad(ctx context.Context, f *flight) bool {
 		e.end(f, outcome{err: errDropped})
 		return true
 	}
-	if e.plan.foreground && e.FailSafe != nil && e.expectsFallback(f) {
+	if e.plan.foreground && e.FailSafe != nil && e.expectsFallback(&f.Fetch) {
 		if last := e.FailSafe.Peek(f.Key); last.Backoff != nil && e.mayPause(last) {
 			e.end(f, outcome{err: last.Backoff, failure: failure{kind: backedOff}})
 			return true

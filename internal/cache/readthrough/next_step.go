@@ -85,7 +85,7 @@ func atLease(in stepInput, loads bool) step {
 var errLeased = errors.New("another node holds the lease")
 
 // stepInputOf returns the inputs that follow from a flight's plan and reply. The caller sets usable, cutOff and closed.
-func (e *executor) stepInputOf(f *flight) stepInput {
+func (e *executor) stepInputOf(f *Fetch) stepInput {
 	pl, reply := &e.plan, &f.reply
 	in := stepInput{
 		loading: pl.strategy.loading, loads: pl.loads(), waits: pl.waits(), trustsRedis: pl.trustsRedis(),
@@ -100,7 +100,7 @@ func (e *executor) stepInputOf(f *flight) stepInput {
 }
 
 // waitsFor reports whether a flight waits for the lease in its reply.
-func (e *executor) waitsFor(f *flight) bool {
+func (e *executor) waitsFor(f *Fetch) bool {
 	return f.reply.State == l2.Leased && nextStep(e.stepInputOf(f)) == waitForLease
 }
 

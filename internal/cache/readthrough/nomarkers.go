@@ -42,6 +42,9 @@ var errNoMarkers = errors.New("the cache writes no markers")
 // unmarked reports whether the attempt stores its result without a lease.
 func (a *attempt) unmarked() bool { return errors.Is(a.noLeaseReason, errNoMarkers) }
 
+// overwritten reports whether this node has written the key since the flight claimed its load.
+func (a *attempt) overwritten() bool { return a.claim.Result.status.overwritten.Load() }
+
 // A storedValue is a value that a load has stored in Redis under Config.NoMarkers.
 type storedValue struct {
 	data  []byte
@@ -49,7 +52,7 @@ type storedValue struct {
 }
 
 // skipLeases sends nothing, and only records in each attempt whether its result may be stored in Redis.
-func (e *executor) skipLeases(_ context.Context, attempts []*attempt) []*attempt {
+func (e *executor) skipLeases(_ context.Context, attempts []*attempt) {
 	for _, a := range attempts {
 		if a.step == loadWithoutLease {
 			a.noLeaseReason = a.reasonFromReply()
@@ -57,7 +60,6 @@ func (e *executor) skipLeases(_ context.Context, attempts []*attempt) []*attempt
 			a.noLeaseReason = cmp.Or(e.checkWritable(a), errNoMarkers)
 		}
 	}
-	return attempts
 }
 
 // storeUnmarked stores the results in the keys that are still empty. L1 caches a result that Redis does not store for
@@ -70,7 +72,7 @@ func (e *executor) storeUnmarked(_ context.Context, attempts []*attempt) {
 		case !a.unmarked():
 			e.cacheUnleased(a)
 		case !a.encoded.ok:
-		case a.status.overwritten.Load():
+		case a.overwritten():
 			e.noteUnstored(a.Key, nil)
 		case earlier != nil && (a.outcome.absent || !bytes.Equal(earlier.data, a.encoded.data)):
 			superseding = append(superseding, a)
@@ -100,9 +102,9 @@ func (e *executor) sendUnmarked(ctx context.Context, attempts []*attempt, send f
 	for i, a := range attempts {
 		s := stores[i]
 		switch {
-		case a.status.overwritten.Load() && s.Err != nil: // Redis may have stored the old value despite the error
+		case a.overwritten() && s.Err != nil: // Redis may have stored the old value despite the error
 			e.Node.Remote.QueueDelete(s.Key)
-		case a.status.overwritten.Load() && s.Replaced:
+		case a.overwritten() && s.Replaced:
 			outdated = append(outdated, l2.Replacement{Key: s.Key, Expected: string(s.Data)})
 		case s.Replaced:
 			a.outcome.stored = true
@@ -172,11 +174,11 @@ func markOverwritten(load *claim) {
 //  3. The writer's next read fetches v1, before the load has deleted v1 again.
 //
 // A load that is not storing yet will notice the write and store nothing, so it needs no wait.
-func (e *executor) awaitUndoneStores(ctx context.Context, flights []*flight) error {
+func (e *executor) awaitUndoneStores(ctx context.Context, fetches []*Fetch) error {
 	if !e.NoMarkers {
 		return nil
 	}
-	for _, f := range flights {
+	for _, f := range fetches {
 		load := e.loads.Running(f.Key)
 		if load == nil || !load.Result.status.overwritten.Load() || load.Result.status.get().state != storing {
 			continue

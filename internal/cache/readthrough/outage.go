@@ -47,7 +47,7 @@ func (e *executor) beginUnleased(a *attempt, waitsForRedis bool) {
 }
 
 // loadsInOutage reports whether a flight will load its key because Redis, or the bus of a client without Redis, fails.
-func (e *executor) loadsInOutage(f *flight) bool {
+func (e *executor) loadsInOutage(f *Fetch) bool {
 	if !e.plan.strategy.shared() || !e.plan.loads() {
 		return false
 	}
@@ -61,7 +61,7 @@ func (e *executor) loadsInOutage(f *flight) bool {
 // then do not wait for the loads of stricter reads. L1 must hold no value from Redis, and no hedged load may run, which
 // could store an older result afterwards.
 func (e *executor) mayReplaceL1Only(a *attempt) bool {
-	if !e.loadsInOutage(a.flight) || e.loads.Running(a.Key.Twin()) != nil {
+	if !e.loadsInOutage(a.Fetch) || e.loads.Running(a.Key.Twin()) != nil {
 		return false
 	}
 	record, _, held := e.View.PeekValue(a.Key)

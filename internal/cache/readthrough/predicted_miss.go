@@ -23,24 +23,24 @@ const (
 )
 
 // skipFetch reports whether the flights skip their fetch, and go straight to their leases.
-func (e *executor) skipFetch(flights []*flight) bool {
+func (e *executor) skipFetch(fetches []*Fetch) bool {
 	var why skippedFetch
 	switch {
 	case !e.plan.leasesMissing():
 		return false
-	case !e.plan.batch && e.mayPredictMiss(flights[0]) && e.Node.MissPredictor.Take(flights[0].Key):
+	case !e.plan.batch && e.mayPredictMiss(fetches[0]) && e.Node.MissPredictor.Take(fetches[0].Key):
 		why = predictedMiss
-	case e.plan.knownMiss && !slices.ContainsFunc(flights, e.needsFetch):
+	case e.plan.knownMiss && !slices.ContainsFunc(fetches, e.needsFetch):
 		why = knownMiss
 	default:
 		return false
 	}
-	for _, f := range flights {
+	for _, f := range fetches {
 		if !e.flights.Found(&f.Flight, inflight.Unknown()) {
 			return false // an overlapping flight has just got an answer from Redis
 		}
 	}
-	for _, f := range flights {
+	for _, f := range fetches {
 		f.reply, f.step, f.skipped = l2.Reply{State: l2.Missing}, takeLease, why
 		if why == knownMiss { // a predicted miss counts once its lease has confirmed it
 			e.count(&e.Counts.RemoteMisses)
@@ -49,9 +49,12 @@ func (e *executor) skipFetch(flights []*flight) bool {
 	return true
 }
 
+// takeLeaseReply makes the reply to a lease count as the reply to the skipped fetch.
+func (f *Fetch) takeLeaseReply() { f.skipped = notSkipped }
+
 // mayPredictMiss reports whether a wrong prediction would do no harm. The value in Redis must then still answer the
 // read at once, so nothing may be known that would delay or refuse the lease.
-func (e *executor) mayPredictMiss(f *flight) bool {
+func (e *executor) mayPredictMiss(f *Fetch) bool {
 	if f.from.Capabilities().RegistersKeys {
 		return false // per-key tracking would not track the key, and the prediction needs every invalidation
 	}
@@ -66,6 +69,6 @@ func (e *executor) mayPredictMiss(f *flight) bool {
 
 // needsFetch reports whether a flight must fetch its key, even if it expects a miss. It must if L1 holds an older
 // entry, or if no lease may follow that would confirm the miss.
-func (e *executor) needsFetch(f *flight) bool {
+func (e *executor) needsFetch(f *Fetch) bool {
 	return f.replaces || !e.Node.Remote.Healthy(f.from)
 }

@@ -77,7 +77,7 @@ func (p *Pipeline) Refill(ctx context.Context, from *servers.Server, items []ref
 
 // dropUnreplaced evicts an entry from before a reconnect, if its refill has asked Redis but stored nothing. The entry
 // may be outdated, and ServeStale would go on serving it.
-func (e *executor) dropUnreplaced(f *flight) {
+func (e *executor) dropUnreplaced(f *Fetch) {
 	if _, old := e.View.Reread(f.Key, f.from.Shard); old && f.Token.Current() {
 		e.View.Invalidate(f.Key, localcache.Local)
 	}

@@ -19,14 +19,15 @@ import (
 // node loads. The result replaces the old value only if nobody has written the key since.
 var refreshStrategy = strategy{
 	rules:       rules{loading: forRefresh},
+	locks:       true,
 	acquire:     (*executor).lockRefreshes,
 	usefulUntil: (*executor).usefulWhileCached,
 	store:       (*executor).storeRefreshes,
 	release:     (*executor).unlockRefreshes,
 }
 
-// lockRefreshes returns the attempts that have got their refresh locks, and whose values are still due.
-func (e *executor) lockRefreshes(ctx context.Context, attempts []*attempt) []*attempt {
+// lockRefreshes tries for the refresh locks. Call fetchLocked and confirmDue for the attempts that have got theirs.
+func (e *executor) lockRefreshes(ctx context.Context, attempts []*attempt) {
 	wanted := e.beforeLeases(ctx, attempts, e.checkWritable)
 	leases := lists.Map(wanted, func(a *attempt) l2.Lease {
 		key := refreshLockPrefix + a.key
@@ -39,7 +40,6 @@ func (e *executor) lockRefreshes(ctx context.Context, attempts []*attempt) []*at
 			a.refreshLock = &refreshLock{marker: leases[i], unregistered: unregistered}
 		}
 	}
-	return e.confirmDue(ctx, e.afterLeases(ctx, attempts))
 }
 
 func (e *executor) storeRefreshes(ctx context.Context, attempts []*attempt) {
@@ -83,6 +83,7 @@ type refreshLock struct {
 	keep   bool     // the load failed, so the lock stays until its TTL ends, and no node retries before
 
 	unregistered bool // writers could not find the tagged item, so it must not be stored
+	lagging      bool // the item was written within Config.SourceLag
 
 	key      string
 	old      l2.Reply
@@ -95,43 +96,40 @@ type refreshLock struct {
 	unwatch func()
 }
 
-// confirmDue fetches the keys again after this node has won the right to refresh them. Without that, an item could be
+// fetchLocked fetches the keys again after this node has won the right to refresh them. Without that, an item could be
 // refreshed twice:
 //
 //  1. This node finds the value due.
 //  2. Another node finishes its refresh, and deletes the lock key.
 //  3. This node gets the lock, and reloads a value that is new.
-//
-// confirmDue returns the attempts whose value is still due, and was not written within Config.SourceLag.
-func (e *executor) confirmDue(ctx context.Context, locked []*attempt) (due []*attempt) {
-	if len(locked) == 0 {
-		return nil
-	}
-	e.sendFetch(ctx, flightsOf(locked), len(locked) == 1)
-	lagging := make([]bool, len(locked))
+func (e *executor) fetchLocked(ctx context.Context, locked []*attempt) {
+	fetches := fetchesOfAttempts(locked)
+	e.sendFetch(ctx, fetches, len(locked) == 1)
 	// Look for SourceLag's tombstones, which mark a recent write, after the fetch. A writer sets the tombstone before
 	// the value, so the tombstone of any fetched value is then visible.
 	if e.SourceLag > 0 {
-		keys, _ := e.addresses(flightsOf(locked))
-		lagging = e.Node.Remote.Tombstones.WithinLag(ctx, keys, e.LeaseTTL())
-	}
-	for i, a := range locked {
-		// Skip a value that is about to expire. If it expired before a lease replaced it, the result could not be
-		// stored. The script that sets the lease may take two round trips, and Redis rounds the TTL to a millisecond.
-		late := a.reply.TTL/4 < 2*localcache.Now().Sub(a.reply.Fetched)+time.Millisecond
-		e.interpret(ctx, a.flight)
-		if a.step == finish || late || lagging[i] || a.refreshLock.unregistered {
-			e.unlockRefreshes(ctx, []*attempt{a})
-			e.loads.Release(a.claim)
-			e.end(a.flight, outcome{})
-			continue
+		keys, _ := e.addresses(fetches)
+		for i, lagging := range e.Node.Remote.Tombstones.WithinLag(ctx, keys, e.LeaseTTL()) {
+			locked[i].refreshLock.lagging = lagging
 		}
-		e.Counts.Refreshes.Add(1)
-		a.refreshLock.written, a.refreshLock.unwatch = e.refreshing.Add(a.Key)
-		a.refreshLock.hold(ctx, e.Node, e.Keys.Full(a.key), a.reply, e.newLease(ctx, len(locked)), e.LeaseTTL())
-		due = append(due, a)
 	}
-	return due
+}
+
+// confirmDue reports whether the value that fetchLocked has found is still due, and was not written within
+// Config.SourceLag. If not, it gives up the lock. keys is the size of the loader call.
+func (e *executor) confirmDue(ctx context.Context, a *attempt, keys int) (due bool) {
+	// Skip a value that is about to expire. If it expired before a lease replaced it, the result could not be
+	// stored. The script that sets the lease may take two round trips, and Redis rounds the TTL to a millisecond.
+	late := a.reply.TTL/4 < 2*localcache.Now().Sub(a.reply.Fetched)+time.Millisecond
+	e.interpret(ctx, a.Fetch, false)
+	if a.step == finish || late || a.refreshLock.lagging || a.refreshLock.unregistered {
+		e.unlockRefreshes(ctx, []*attempt{a})
+		return false
+	}
+	e.Counts.Refreshes.Add(1)
+	a.refreshLock.written, a.refreshLock.unwatch = e.refreshing.Add(a.Key)
+	a.refreshLock.hold(ctx, e.Node, e.Keys.Full(a.key), a.reply, e.newLease(ctx, keys), e.LeaseTTL())
+	return true
 }
 
 // hold starts the timer that replaces the old value with a lease, just before that value expires.

@@ -46,15 +46,15 @@ func (e *executor) mayBeUncommitted(attempts []*attempt) bool {
 // others start over. A failure names its own transaction, so it is published as usual.
 //
 // loadAndStore gives up the leases afterwards, so that a slow Redis does not hold back the results.
-func (e *executor) keepPrivate(attempts []*attempt) {
-	markDiscarded(attempts)
-	for _, a := range attempts {
+func (e *executor) keepPrivate(call loaderCall) {
+	markDiscarded(call.attempts)
+	for i, a := range call.attempts {
 		e.loads.Release(a.claim)
 		if errs.Failure(a.outcome.err) != nil {
-			e.end(a.flight, a.outcome)
+			e.end(call.flights[i], a.outcome)
 			continue
 		}
 		e.encode(a)
-		e.end(a.flight, outcome{err: errDropped, private: new(a.outcome)})
+		e.end(call.flights[i], outcome{err: errDropped, private: new(a.outcome)})
 	}
 }
