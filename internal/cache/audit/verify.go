@@ -72,16 +72,16 @@ func (v *Verify) compare(ctx context.Context, hit readthrough.Hit) {
 	p := v.Reads
 	// Skip an entry that L1 has stopped serving. Round trips for it would delay the queued samples until they are
 	// outdated too.
-	if _, serves := p.Serves(hit); !serves {
+	if _, serves := readthrough.StillServed(p, hit); !serves {
 		v.Counts.Unresolved.Add(1)
 		return
 	}
-	value, state, err := p.FromRedis(ctx, hit.Key)
+	value, state, err := readthrough.ReadRedis(ctx, p, hit.Key)
 	if state == l2.Unavailable {
 		v.Counts.Unresolved.Add(1)
 		return
 	}
-	age, serves := p.ServesAfterFence(ctx, hit)
+	age, serves := readthrough.ServedAfterFence(ctx, p, hit)
 	switch {
 	case !serves:
 		v.Counts.Unresolved.Add(1)

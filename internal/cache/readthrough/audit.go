@@ -11,9 +11,9 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// FromRedis returns what Redis holds, and stores nothing. With the state l2.Held, an error means that the value does
+// ReadRedis returns what Redis holds, and stores nothing. With the state l2.Held, an error means that the value does
 // not decode.
-func (p *Pipeline) FromRedis(ctx context.Context, key string) (erased.Value, l2.State, error) {
+func ReadRedis(ctx context.Context, p *Pipeline, key string) (erased.Value, l2.State, error) {
 	o := p.outcomeOf(ctx, p.newPlan(&noStoreStrategy), key)
 	if o.reply == nil {
 		return o.value, l2.Unavailable, o.err
@@ -21,9 +21,9 @@ func (p *Pipeline) FromRedis(ctx context.Context, key string) (erased.Value, l2.
 	return o.value, o.reply.State, o.err
 }
 
-// FromSource calls the loader and returns its result. It stores nothing.
-func (p *Pipeline) FromSource(
-	ctx context.Context, origin *reqctx.Request, key string, own OwnLoader,
+// ReadSource calls the loader and returns its result. It stores nothing.
+func ReadSource(
+	ctx context.Context, p *Pipeline, origin *reqctx.Request, key string, own OwnLoader,
 ) (erased.Value, error) {
 	pl := p.newPlan(&noStoreStrategy)
 	pl.asksRedis, pl.priority, pl.origin = false, loadcall.Background, origin
@@ -35,17 +35,17 @@ func (p *Pipeline) FromSource(
 	return o.value, o.err
 }
 
-// Serves reports whether L1 still serves the same record that a hit has returned, and the age of that record.
-func (p *Pipeline) Serves(hit Hit) (age time.Duration, serves bool) {
+// StillServed reports whether L1 still serves the same record that a hit has returned, and the age of that record.
+func StillServed(p *Pipeline, hit Hit) (age time.Duration, serves bool) {
 	held, info, ok := p.View.PeekValue(hit.Hash)
 	return info.Age, ok && held == hit.Found && info.State == localcache.Servable
 }
 
-// ServesAfterFence is Serves after L1 has applied all earlier writes of the key's server. It reports false if that
+// ServedAfterFence is StillServed after L1 has applied all earlier writes of the key's server. It reports false if that
 // fence fails. A client without a staleness bound has no fence, and skips it.
-func (p *Pipeline) ServesAfterFence(ctx context.Context, hit Hit) (age time.Duration, serves bool) {
-	if !p.Node.Unbounded() && p.owner(hit.Key).FenceForRead(ctx) != nil {
+func ServedAfterFence(ctx context.Context, p *Pipeline, hit Hit) (age time.Duration, serves bool) {
+	if !p.Unbounded() && p.owner(hit.Key).FenceForRead(ctx) != nil {
 		return 0, false
 	}
-	return p.Serves(hit)
+	return StillServed(p, hit)
 }

@@ -13,25 +13,25 @@ import (
 // mayConcernOneKey reports whether an error of LoadMany may only mean that one key was not found. LoadMany may have
 // passed on sql.ErrNoRows for one row, or the ErrNotFound of a cache that it has read. If that error counted for the
 // whole batch, existing items would be reported as not found.
-func (e *executor) mayConcernOneKey(err error, readAbsentItem bool) bool {
-	if !e.Errors.IsOfOneRow(err) {
+func (ld *Loader) mayConcernOneKey(err error, readAbsentItem bool) bool {
+	if !ld.Errors.IsOfOneRow(err) {
 		return readAbsentItem && errors.Is(err, errs.ErrNotFound)
 	}
-	e.WarnOnce(OneRowError, "nearcache: LoadMany returns Config.NotFound for several keys, which costs further calls: "+
+	ld.WarnOnce(OneRowError, "nearcache: LoadMany returns Config.NotFound for several keys, which costs further calls: "+
 		"leave absent keys out of the map, and return no error")
 	return true
 }
 
 // loadHalves calls LoadMany again for each half of the keys, to find out which key a not-found error belongs to. The
 // halving repeats until that error comes from a call with one key.
-func (e *executor) loadHalves(ctx context.Context, call *loadcall.Call, keys []string) map[string]loadcall.Result {
+func (ld *Loader) loadHalves(ctx context.Context, call *loadcall.Call, keys []string) map[string]loadcall.Result {
 	byKey := make(map[string]loadcall.Result, len(keys))
 	for half := range slices.Chunk(keys, max((len(keys)+1)/2, 1)) {
 		var results []loadcall.Result
 		if err := background.Cause(ctx); err != nil {
 			results = loadcall.FailAll(half, err)
 		} else {
-			results = e.callLoader(ctx, call, half)
+			results = ld.callLoader(ctx, call, half)
 		}
 		for i, key := range half {
 			byKey[key] = results[i]

@@ -60,10 +60,10 @@ func (r *read) nextChunk(keys []keyRead, limit int) (led []*flight, rest []keyRe
 
 // chunkSize returns how many of the keys one chunk takes. A read that shares no flights needs only one chunk.
 func (r *read) chunkSize(keys []keyRead) int {
-	if len(keys) == 1 || !r.plan.strategy.shared() {
+	if len(keys) == 1 || !r.plan.rules.shared() {
 		return len(keys)
 	}
-	return min(len(keys), r.Node.Remote.BatchKeys(r.Keys.Prefix, keys[0].Key, &r.itemSize))
+	return min(len(keys), r.p.Node.Remote.BatchKeys(r.p.Keys.Prefix, keys[0].Key, &r.p.board.itemSize))
 }
 
 // fetchChunk is startFetch for a chunk that others follow. It waits for the fetch, so that a batch does not send all
@@ -72,16 +72,16 @@ func (r *read) chunkSize(keys []keyRead) int {
 func (r *read) fetchChunk(flights []*flight) (late bool) {
 	now := localcache.Now()
 	if !r.mayActDuringFetch(now) {
-		r.drive(r.ctx, flights)
+		r.driver.drive(r.ctx, flights)
 		return false
 	}
 	done := make(chan struct{})
-	r.driveAside(flights, done)
+	r.driver.driveAside(flights, done)
 	times := &r.plan.schedule
 	acts := earlier(cmp.Or(times.check, times.fallBack), times.half)
 	hedges := acts == times.half
 	if hedges {
-		acts = max(acts, now.Add(r.hedgeDelay()))
+		acts = max(acts, now.Add(r.p.hedgeDelay()))
 	}
 	select {
 	case <-done:

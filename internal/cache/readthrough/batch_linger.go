@@ -57,8 +57,8 @@ func (p *parked) emptied() <-chan struct{} {
 // linger delays a call of LoadMany until the batch's keys that wait for other loads (parked keys) can join it. The
 // delay is at most half of the read's time so far, or minLinger if that is more. An unlimited wait could deadlock,
 // because a parked key may wait for a loader that needs a queued key.
-func (e *executor) linger(ctx context.Context) {
-	q := &e.queue
+func (d *Driver) linger(ctx context.Context) {
+	q := &d.queue
 	if !q.parked.returned.Load() {
 		return
 	}
@@ -70,13 +70,13 @@ func (e *executor) linger(ctx context.Context) {
 	}
 	select {
 	case <-q.parked.emptied():
-	case <-time.After(max(localcache.Now().Sub(e.plan.Began)/2, minLinger)):
+	case <-time.After(max(localcache.Now().Sub(d.plan.Began)/2, minLinger)):
 	case <-ctx.Done(): // loadAndStore fails the flights with the context's error
 	}
 }
 
 // joinsBatchUnleased reports whether a key whose lease another node has got joins its batch's loader call anyway. It
 // does if it has waited for a load before, because another wait could cost another call of LoadMany.
-func (e *executor) joinsBatchUnleased(f *flight) bool {
-	return e.plan.loadsBatches() && f.waited
+func (d *Driver) joinsBatchUnleased(f *flight) bool {
+	return d.plan.loadsBatches() && f.waited
 }

@@ -17,10 +17,10 @@ import (
 // a field such as LoadedAt, the item is evicted.
 var busOnlyStrategy = strategy{
 	rules:       rules{loading: forAllReaders, fillsL1: true},
-	acquire:     (*executor).checkBus,
-	usefulUntil: (*executor).usefulWhileCached,
-	store:       (*executor).storeInL1,
-	release:     (*executor).releaseNothing,
+	acquire:     (*Storer).checkBus,
+	usefulUntil: (*Storer).usefulWhileCached,
+	store:       (*Storer).storeInL1,
+	release:     (*Storer).releaseNothing,
 }
 
 // errBusDown is the reason for treating a load as one without a lease, on a client without Redis whose bus is down.
@@ -28,37 +28,37 @@ var errBusDown = errors.New("the bus is down")
 
 // checkBus treats loads as during an outage of Redis while the broker is down: L1 caches their results for
 // at most MaxStaleness. A bus that was closed is no outage, and L1 then caches nothing.
-func (e *executor) checkBus(_ context.Context, attempts []*attempt) {
+func (st *Storer) checkBus(_ context.Context, attempts []*attempt) {
 	for _, a := range attempts {
-		if !a.from.Shard.Live() && !e.Node.Peers.BusClosed() {
+		if !a.from.Shard.Live() && !st.Bus.BusClosed() {
 			a.noLeaseReason = errBusDown
 		}
 	}
 }
 
-func (e *executor) storeInL1(_ context.Context, attempts []*attempt) {
+func (st *Storer) storeInL1(_ context.Context, attempts []*attempt) {
 	for _, a := range attempts {
 		// An overlapping flight may have filled L1 since this one began. After a noLeaseReason, outage.go handles that.
 		a.setReplaces(a.noLeaseReason == nil)
 		switch {
 		case a.noLeaseReason != nil:
-			e.cacheUnleased(a)
-		case a.encoded.ok && !e.lag.Within(a.Key, a.began):
+			st.cacheUnleased(a)
+		case a.encoded.ok && !st.L1.lag.Within(a.Key, a.began):
 			loaded := l2.Reply{TTL: l2.NoExpiry, Fetched: a.began, Shard: a.from.Shard}
-			e.fill(a.Fetch, a.outcome, a.encoded.entry, &loaded)
+			st.fetcher.fill(a.Fetch, a.outcome, a.encoded.entry, &loaded)
 		}
-		e.dropOutdated(a)
+		st.dropOutdated(a)
 	}
 }
 
 // dropOutdated is dropReplaced for a client without Redis, where the newer answer comes from the loader. L1 may not
 // have cached that answer, for example a not-found result, so the older entry must be evicted.
-func (e *executor) dropOutdated(a *attempt) {
+func (st *Storer) dropOutdated(a *attempt) {
 	isNewer := a.outcome.stale == nil && errs.Failure(a.outcome.err) == nil
 	if isNewer && a.replaces && a.reply.State == l2.NoRedis {
 		// Invalidate only if there is an entry, because an invalidation also keeps a later flight from filling L1.
-		if _, held := e.View.FilledAt(a.Key); held {
-			e.View.Invalidate(a.Key, localcache.Local)
+		if _, held := st.L1.View.FilledAt(a.Key); held {
+			st.L1.View.Invalidate(a.Key, localcache.Local)
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 // addInput records a key as an input of a derived value, and returns its Redis key.
 func (p *Pipeline) addInput(set *deps.Set, key string, notBefore localcache.Instant) (full string) {
 	full = p.Keys.Full(key)
-	set.Add(p.Node.Servers, full)
+	set.Add(p.Servers, full)
 	// Check for a bypass or a closed cache after Add. The code that sets such a flag afterwards invalidates the derived
 	// values of all recorded inputs. In the other order, that could happen between the check and Add, and this derived
 	// value would stay cached.
@@ -41,18 +41,18 @@ func (p *Pipeline) recordHit(ctx context.Context, l Lookup, q Query) {
 	case held.L1Only:
 		set.Refuse(full, notStored)
 	default:
-		set.Confirm(full, info.Epoch, p.inputDeadline(held, info.Deadline))
+		set.Confirm(full, info.Epoch, p.L1.inputDeadline(held, info.Deadline))
 	}
 }
 
 // inputDeadline returns when a derived value expires because of one input: at the input's deadline, or when its refresh
 // is due. Only a read of the input starts that refresh, and hits of the derived value read no input. While the refresh
 // is overdue, the derived value is computed once per MaxStaleness.
-func (p *Pipeline) inputDeadline(record *Record, deadline localcache.Instant) localcache.Instant {
+func (c *entryCache) inputDeadline(record *Record, deadline localcache.Instant) localcache.Instant {
 	if record.at == 0 {
 		return deadline
 	}
-	return min(deadline, max(record.at, localcache.Now().Add(p.staleness)))
+	return min(deadline, max(record.at, localcache.Now().Add(c.Switches.staleness)))
 }
 
 const notStored = "was not stored, so nothing would invalidate it: see Explain of its cache, and Config.NegativeTTL for an absent item"

@@ -28,17 +28,17 @@ func (r *Rejections) note(k localcache.Key, reason string) {
 }
 
 // Reject records why a value was not cached or served, for Explain.
-func (p *Pipeline) Reject(k localcache.Key, reason string) { p.Rejections.note(k, reason) }
+func (n *Notes) Reject(k localcache.Key, reason string) { n.Rejections.note(k, reason) }
 
-func (p *Pipeline) noteUnstored(k localcache.Key, reason error) {
-	p.Counts.Unstored.Add(1)
+func (st *Storer) noteUnstored(k localcache.Key, reason error) {
+	st.Counts.Unstored.Add(1)
 	switch {
 	case errors.Is(reason, errBusDown):
-		p.Rejections.note(k, "the bus was down, so the load was kept only for Options.MaxStaleness")
+		st.Rejections.note(k, "the bus was down, so the load was kept only for Options.MaxStaleness")
 	case reason != nil:
-		p.Rejections.note(k, "Redis did not store what was loaded: "+reason.Error())
+		st.Rejections.note(k, "Redis did not store what was loaded: "+reason.Error())
 	default:
-		p.Rejections.note(k, "the key was written while it was loaded")
+		st.Rejections.note(k, "the key was written while it was loaded")
 	}
 }
 
@@ -109,10 +109,10 @@ func (p *Pipeline) reportStale(span telemetry.Get, batch []keyRead) {
 // span only if an answer is stale.
 func (p *Pipeline) reportStaleHits(ctx context.Context, batch []keyRead) {
 	oldest, found := p.noteStale(batch)
-	if !found || !p.Node.Telemetry.Sampled(ctx) {
+	if !found || !p.Telemetry.Sampled(ctx) {
 		return
 	}
-	_, span := p.Node.Telemetry.StartGet(ctx, p.Keys.Cache)
+	_, span := p.Telemetry.StartGet(ctx, p.Keys.Cache)
 	if p.TraceKeys && len(batch) == 1 {
 		span.SetKey(p.Keys.Full(batch[0].Key))
 	}

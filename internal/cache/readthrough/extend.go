@@ -5,31 +5,32 @@ import (
 	"slices"
 	"time"
 
-	"go.opentelemetry.io/otel/trace"
-
 	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// Extend is Refresh for the cache of tag generations (the version of each tag), which has no loader. It restarts the
-// TTLs that are about to end. For a key that it has not extended, it normally returns a pause of an hour.
-func (p *Pipeline) Extend(ctx context.Context, _ *reqctx.Request, keys []string, _ OwnLoader) (pauses []time.Duration) {
+// An Extender refreshes the cache of tag generations, which has no loader.
+type Extender struct{ Reads *Pipeline }
+
+// Extend restarts the TTLs that are about to end, as refresh.Ahead.Refresh.
+// For a key that it has not extended, it normally returns a pause of an hour.
+func (e Extender) Extend(ctx context.Context, _ *reqctx.Request, keys []string, _ OwnLoader) (pauses []time.Duration) {
+	p := e.Reads
 	if p.Lifetime.Err() != nil {
 		return make([]time.Duration, len(keys))
 	}
-	batch := lists.Map(keys, func(key string) keyRead { return keyRead{Lookup: Lookup{Key: key, Hash: p.View.Key(key)}} })
 	pl := p.newPlan(&noStoreStrategy)
 	pl.batch = len(keys) > 1
-	p.runBatch(loadcall.Outside(ctx), &pl, trace.SpanContextFromContext(ctx), batch)
+	flights := p.Run(loadcall.Outside(ctx), pl, keys)
 	if ctx.Err() != nil { // the flights may still be running, so their outcomes must not be read
 		return make([]time.Duration, len(keys))
 	}
 	var due []int
-	for i, k := range batch {
-		o := &k.flight.published
-		if o.err == nil && p.due(k.Key, o.reply) && p.Node.Remote.AllowWrites(p.Keys.Prefix, k.Key) == nil {
+	for i, key := range keys {
+		o := &flights[i].published
+		if o.err == nil && p.L1.due(key, o.reply) && p.Node.Remote.AllowWrites(p.Keys.Prefix, key) == nil {
 			due = append(due, i)
 		}
 	}
@@ -41,7 +42,7 @@ func (p *Pipeline) Extend(ctx context.Context, _ *reqctx.Request, keys []string,
 			extended = append(extended, full[n])
 			pauses[due[n]] = 0
 			// A node does not receive its own announcements from the bus, so evict the key here.
-			p.View.Invalidate(batch[due[n]].Hash, localcache.Local)
+			p.View.Invalidate(flights[due[n]].Key, localcache.Local)
 		}
 	}
 	if len(extended) > 0 {

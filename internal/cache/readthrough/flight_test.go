@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"testing"
 	"weak"
+
+	"go.opentelemetry.io/otel/trace"
 )
 
 func TestEndedFlightKeepsNoEarlierFlightAlive(t *testing.T) {
@@ -23,16 +25,18 @@ func TestEndedFlightKeepsNoEarlierFlightAlive(t *testing.T) {
 		"a hedged load":      {link: noteHedge},
 		"a late hedged load": {link: noteHedge, afterEnd: true},
 	} {
-		p, f := new(Pipeline), new(flight)
+		d, f := new(Driver), new(flight)
+		env := &driverEnv{Board: new(Board), Fetching: fetchEnv{Spec: new(Spec)}}
+		d.prepareFor(env, new(plan), &leaseStrategy, trace.SpanContext{}, loan{})
 		if test.afterEnd {
-			p.end(f, outcome{})
+			d.end(f, outcome{})
 		}
 		earlier := linkToNewFlight(f, test.link)
 		if !test.afterEnd {
 			if runtime.GC(); earlier.Value() == nil {
 				t.Fatalf("%s: the test has made no link", name)
 			}
-			p.end(f, outcome{})
+			d.end(f, outcome{})
 		}
 		if runtime.GC(); earlier.Value() != nil {
 			t.Errorf("%s: the earlier flight is still alive", name)
@@ -63,7 +67,7 @@ func TestFlightPointsToNoRead(t *testing.T) {
 		case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map, reflect.Chan:
 			visit(path, typ.Elem())
 		case reflect.Struct:
-			if typ == reflect.TypeFor[executor]() {
+			if typ == reflect.TypeFor[Driver]() {
 				t.Errorf("%s keeps a read alive: use its readID", path)
 			}
 			for field := range typ.Fields() {

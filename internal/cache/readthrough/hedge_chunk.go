@@ -23,7 +23,7 @@ func (r *read) lacksTimeFor(rest []keyRead, keysPerChunk int) bool {
 		}
 	}
 	chunks := (keys + keysPerChunk - 1) / keysPerChunk
-	return time.Duration(chunks)*r.hedgeDelay() > r.patience()
+	return time.Duration(chunks)*r.p.hedgeDelay() > r.patience()
 }
 
 // sendRest sends all remaining keys at once. These
@@ -33,10 +33,10 @@ func (r *read) sendRest(rest []keyRead) {
 	if len(flights) == 0 {
 		return
 	}
-	backdate(flights, max(r.hedgeDelay()-r.patience(), 0))
+	backdate(flights, max(r.p.hedgeDelay()-r.patience(), 0))
 	// One fetch would send its round trips one after the other, and so take longer than late chunks, which overlap.
 	keysPerFetch := max(r.chunkSize(rest), 1+(len(flights)-1)/background.MaxParallel)
 	for some := range slices.Chunk(flights, keysPerFetch) {
-		r.driveAside(some, nil)
+		r.driver.driveAside(some, nil)
 	}
 }

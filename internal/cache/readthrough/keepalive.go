@@ -9,12 +9,12 @@ import (
 
 // keepAlive writes this node's alive key, so that nodes which wait for its leases do not take it for dead, and load the
 // items themselves. All loads of a cache share one write per interval. keepAlive returns when the next write is due.
-func (p *Pipeline) keepAlive() localcache.Instant {
-	due, now := p.nextKeepAlive.Load(), localcache.Now()
-	if int64(now) >= due && p.nextKeepAlive.CompareAndSwap(due, int64(now.Add(l2.AliveInterval))) {
-		p.Lifetime.GoOn(context.Background(), func(ctx context.Context) { p.Node.Remote.Holders.KeepAlive(ctx, p.Keys.Prefix) })
+func (env *driverEnv) keepAlive() localcache.Instant {
+	due, now := env.nextKeepAlive.Load(), localcache.Now()
+	if int64(now) >= due && env.nextKeepAlive.CompareAndSwap(due, int64(now.Add(l2.AliveInterval))) {
+		env.Lifetime.GoOn(context.Background(), func(ctx context.Context) { env.Holders.KeepAlive(ctx, env.Keys.Prefix) })
 	}
-	return localcache.Instant(p.nextKeepAlive.Load())
+	return localcache.Instant(env.nextKeepAlive.Load())
 }
 
 // firstKeepAlive returns when the first keepalive for the leases of the attempts is due, or 0 for never. A refresh sets
@@ -32,23 +32,23 @@ func firstKeepAlive(attempts []*attempt) (due localcache.Instant) {
 
 // watchHolder checks whether the node that holds the lease still sends keepalives. It publishes the answer in the
 // flight's status, from which readers decide on a hedged load. It returns when to check again, or 0 for never.
-func (e *executor) watchHolder(ctx context.Context, f *flight) localcache.Instant {
+func (d *Driver) watchHolder(ctx context.Context, f *flight) localcache.Instant {
 	p := progress{state: awaitingLease}
 	if l2.IsWriteMarker(f.reply.Data) {
-		if e.SourceLag == 0 { // a lagging loader may return an older value than the one that the marker has replaced
+		if d.SourceLag == 0 { // a lagging loader may return an older value than the one that the marker has replaced
 			p.lease = f.reply.Data
 		}
 		f.status.set(p)
 		return 0
 	}
 	p.lease, p.leaseSince = f.leases.lease, f.leases.since
-	holder := l2.HolderOf(e.Keys.Full(f.key), f.reply.Data)
+	holder := l2.HolderOf(d.Keys.Full(f.key), f.reply.Data)
 	publish := func() {
 		p.keys, p.dead = holder.Keys, f.leases.unresponsive
 		f.status.set(p)
 	}
 	publish()
-	silent, until := e.Node.Remote.Holders.Silent(ctx, holder, &f.reply)
+	silent, until := d.Holders.Silent(ctx, holder, &f.reply)
 	f.leases.noteHolder(silent)
 	publish()
 	if until == localcache.Never {

@@ -20,13 +20,13 @@ import (
 // withRegistration returns the context for a fetch. With per-key tracking, that context says whether Redis should track
 // all the keys, or only those that exist. needsPush means that the flights may wait for a lease, and so need the
 // invalidation at its end.
-func (e *executor) withRegistration(ctx context.Context, fetches []*Fetch, needsPush bool) context.Context {
+func (fr *Fetcher) withRegistration(ctx context.Context, fetches []*Fetch, needsPush bool) context.Context {
 	switch {
-	case !e.Node.Servers.Capabilities().RegistersKeys, e.Flags()&Untracked != 0:
+	case !fr.Servers.Capabilities().RegistersKeys, fr.L1.Switches.Flags()&Untracked != 0:
 		return ctx
-	case (e.plan.leasesMissing() || e.plan.expected) && !slices.ContainsFunc(fetches, e.skipsWrite):
+	case (fr.plan.leasesMissing() || fr.plan.expected) && !slices.ContainsFunc(fetches, fr.skipsWrite):
 		return send.Registering(ctx, send.AllKeys)
-	case e.plan.strategy.fillsL1 || needsPush:
+	case fr.plan.rules.fillsL1 || needsPush:
 		return send.Registering(ctx, send.ExistingKeys)
 	}
 	return ctx
@@ -34,8 +34,8 @@ func (e *executor) withRegistration(ctx context.Context, fetches []*Fetch, needs
 
 // skipsWrite reports whether the flight will set no lease even if its key is missing. That is so during
 // FailSafe.RetryAfter, and while the server refuses writes.
-func (e *executor) skipsWrite(f *Fetch) bool {
-	return e.backsOff(f) || f.from.Send.Refusals.Refuses(send.Writes)
+func (fr *Fetcher) skipsWrite(f *Fetch) bool {
+	return fr.backsOff(f) || f.from.Send.Refusals.Refuses(send.Writes)
 }
 
 // noteRegistration records whether the flight's latest fetch may have left a missing key in Redis's tracking table.
@@ -60,8 +60,8 @@ func (r *Record) Outdated(notBefore localcache.Instant) bool {
 }
 
 // endRegistration removes a missing key from Redis's tracking table, if the flight has registered it and set no lease.
-func (p *Pipeline) endRegistration(f *Fetch) {
+func (fr *Fetcher) endRegistration(f *Fetch) {
 	if f.registeredAbsent.Swap(false) {
-		p.Node.Remote.Registrations.End(p.Keys.Full(f.key))
+		fr.Registrations.End(fr.Keys.Full(f.key))
 	}
 }

@@ -29,19 +29,19 @@ type OwnLoader struct {
 func (l OwnLoader) Exists() bool { return l.Key != nil || l.Batch != nil }
 
 // Loads reports whether the cache has Load or LoadMany.
-func (p *Pipeline) Loads() bool { return p.Load != nil || p.LoadMany != nil }
+func (s *Spec) Loads() bool { return s.Load != nil || s.LoadMany != nil }
 
 // Reloads reports whether every item can be loaded again, by the cache or by its readers. An item that Redis lacks may
 // then exist.
-func (p *Pipeline) Reloads() bool { return p.Loads() || p.LoadPerCall }
+func (s *Spec) Reloads() bool { return s.Loads() || s.LoadPerCall }
 
 // loaders picks the loader of a read, and returns nil for the other kind. A batch prefers LoadMany to Load.
-func (p *Pipeline) loaders(own OwnLoader, batch bool) (KeyLoader, BatchLoader) {
+func (s *Spec) loaders(own OwnLoader, batch bool) (KeyLoader, BatchLoader) {
 	switch {
 	case own.Exists():
 		return own.Key, own.Batch
-	case p.LoadMany != nil && (batch || p.Load == nil):
-		return nil, p.LoadMany
+	case s.LoadMany != nil && (batch || s.Load == nil):
+		return nil, s.LoadMany
 	}
-	return p.Load, nil
+	return s.Load, nil
 }

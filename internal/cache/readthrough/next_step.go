@@ -85,10 +85,10 @@ func atLease(in stepInput, loads bool) step {
 var errLeased = errors.New("another node holds the lease")
 
 // stepInputOf returns the inputs that follow from a flight's plan and reply. The caller sets usable, cutOff and closed.
-func (e *executor) stepInputOf(f *Fetch) stepInput {
-	pl, reply := &e.plan, &f.reply
+func (fr *Fetcher) stepInputOf(f *Fetch) stepInput {
+	pl, reply := fr.plan, &f.reply
 	in := stepInput{
-		loading: pl.strategy.loading, loads: pl.loads(), waits: pl.waits(), trustsRedis: pl.trustsRedis(),
+		loading: pl.rules.loading, loads: pl.loads(), waits: pl.waits(), trustsRedis: pl.trustsRedis(),
 		reply: reply.State,
 	}
 	if reply.State == l2.Leased {
@@ -100,8 +100,8 @@ func (e *executor) stepInputOf(f *Fetch) stepInput {
 }
 
 // waitsFor reports whether a flight waits for the lease in its reply.
-func (e *executor) waitsFor(f *Fetch) bool {
-	return f.reply.State == l2.Leased && nextStep(e.stepInputOf(f)) == waitForLease
+func (fr *Fetcher) waitsFor(f *Fetch) bool {
+	return f.reply.State == l2.Leased && nextStep(fr.stepInputOf(f)) == waitForLease
 }
 
 // A leaseStep is what an attempt does after its try for a lease.

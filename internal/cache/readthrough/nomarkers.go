@@ -30,10 +30,10 @@ import (
 // that load began too early for the read, the read does not take its value, and loads again: see supersedes.
 var noMarkersStrategy = strategy{
 	rules:       rules{loading: forAllReaders, fillsL1: true},
-	acquire:     (*executor).skipLeases,
-	usefulUntil: (*executor).usefulWhileCached,
-	store:       (*executor).storeUnmarked,
-	release:     (*executor).releaseNothing,
+	acquire:     (*Storer).skipLeases,
+	usefulUntil: (*Storer).usefulWhileCached,
+	store:       (*Storer).storeUnmarked,
+	release:     (*Storer).releaseNothing,
 }
 
 // errNoMarkers is the reason for a load without a lease under Config.NoMarkers. Such a load still stores its result.
@@ -52,58 +52,58 @@ type storedValue struct {
 }
 
 // skipLeases sends nothing, and only records in each attempt whether its result may be stored in Redis.
-func (e *executor) skipLeases(_ context.Context, attempts []*attempt) {
+func (st *Storer) skipLeases(_ context.Context, attempts []*attempt) {
 	for _, a := range attempts {
 		if a.step == loadWithoutLease {
 			a.noLeaseReason = a.reasonFromReply()
 		} else {
-			a.noLeaseReason = cmp.Or(e.checkWritable(a), errNoMarkers)
+			a.noLeaseReason = cmp.Or(st.checkWritable(a), errNoMarkers)
 		}
 	}
 }
 
 // storeUnmarked stores the results in the keys that are still empty. L1 caches a result that Redis does not store for
 // at most MaxStaleness, as during an outage.
-func (e *executor) storeUnmarked(_ context.Context, attempts []*attempt) {
+func (st *Storer) storeUnmarked(_ context.Context, attempts []*attempt) {
 	var creating, superseding []*attempt
 	for _, a := range attempts {
 		earlier := a.supersedes
 		switch {
 		case !a.unmarked():
-			e.cacheUnleased(a)
+			st.cacheUnleased(a)
 		case !a.encoded.ok:
 		case a.overwritten():
-			e.noteUnstored(a.Key, nil)
+			st.noteUnstored(a.Key, nil)
 		case earlier != nil && (a.outcome.absent || !bytes.Equal(earlier.data, a.encoded.data)):
 			superseding = append(superseding, a)
 		case a.outcome.absent:
-			e.cacheL1Only(a)
+			st.cacheL1Only(a)
 		case earlier == nil && !a.encoded.entry.NoStore:
 			creating = append(creating, a)
 		}
 	}
-	lasting := e.borrow() // never ends, so that an outdated value is always deleted again
-	e.sendUnmarked(lasting, creating, e.Node.Remote.Leases.CreateEach)
-	e.sendUnmarked(lasting, superseding, e.replaceAndAnnounce)
+	lasting := st.caller.borrow() // never ends, so that an outdated value is always deleted again
+	st.sendUnmarked(lasting, creating, st.Leases.CreateEach)
+	st.sendUnmarked(lasting, superseding, st.replaceAndAnnounce)
 }
 
-func (e *executor) sendUnmarked(ctx context.Context, attempts []*attempt, send func(context.Context, []l2.Replacement)) {
+func (st *Storer) sendUnmarked(ctx context.Context, attempts []*attempt, send func(context.Context, []l2.Replacement)) {
 	if len(attempts) == 0 {
 		return
 	}
-	stores := lists.Map(attempts, e.unmarkedStore)
-	pushed, release := e.waiters.Add(attempts[0].Key)
+	stores := lists.Map(attempts, st.unmarkedStore)
+	pushed, release := st.Board.waiters.Add(attempts[0].Key)
 	defer release()
 	send(ctx, stores)
 	if len(stores) == 1 && stores[0].Replaced {
-		e.awaitOwnPush(stores[0].Key, pushed)
+		st.awaitOwnPush(stores[0].Key, pushed)
 	}
 	var outdated []l2.Replacement
 	for i, a := range attempts {
 		s := stores[i]
 		switch {
 		case a.overwritten() && s.Err != nil: // Redis may have stored the old value despite the error
-			e.Node.Remote.QueueDelete(s.Key)
+			st.Redis.QueueDelete(s.Key)
 		case a.overwritten() && s.Replaced:
 			outdated = append(outdated, l2.Replacement{Key: s.Key, Expected: string(s.Data)})
 		case s.Replaced:
@@ -111,52 +111,52 @@ func (e *executor) sendUnmarked(ctx context.Context, attempts []*attempt, send f
 			if s.TTL > 0 {
 				a.claim.Result.created = &storedValue{data: s.Data, began: a.began}
 			}
-			e.Node.Invalidate(s.Key, localcache.Local)
+			st.Invalidate(s.Key, localcache.Local)
 			continue
 		default:
-			e.cacheL1Only(a)
+			st.cacheL1Only(a)
 		}
-		e.Node.MissPredictor.ExcludeFromStats(a.Key, predict.NoInvalidations)
-		e.noteUnstored(a.Key, s.Err)
+		st.Predictor.ExcludeFromStats(a.Key, predict.NoInvalidations)
+		st.noteUnstored(a.Key, s.Err)
 	}
-	e.undoStores(ctx, outdated)
+	st.undoStores(ctx, outdated)
 }
 
 // unmarkedStore returns the command that stores a result under Config.NoMarkers. A not-found result stores nothing, and
 // only deletes the outdated value of an earlier load.
-func (e *executor) unmarkedStore(a *attempt) l2.Replacement {
-	s := l2.Replacement{Key: e.Keys.Full(a.key)}
+func (st *Storer) unmarkedStore(a *attempt) l2.Replacement {
+	s := l2.Replacement{Key: st.Keys.Full(a.key)}
 	if earlier := a.supersedes; earlier != nil {
 		s.Expected = string(earlier.data)
 	}
 	if !a.outcome.absent {
-		s.Data, s.TTL = e.remoteForm(a, &l2.Reply{State: l2.Missing})
+		s.Data, s.TTL = st.remoteForm(a, &l2.Reply{State: l2.Missing})
 	}
-	e.Node.MissPredictor.ExcludeFromStats(a.Key, predict.RefreshInvalidations)
+	st.Predictor.ExcludeFromStats(a.Key, predict.RefreshInvalidations)
 	return s
 }
 
 // undoStores deletes loaded values that may have reached Redis after this node wrote their keys, and so may be
 // outdated.
-func (e *executor) undoStores(ctx context.Context, deletions []l2.Replacement) {
+func (st *Storer) undoStores(ctx context.Context, deletions []l2.Replacement) {
 	if len(deletions) == 0 {
 		return
 	}
-	e.replaceAndAnnounce(ctx, deletions)
+	st.replaceAndAnnounce(ctx, deletions)
 	for _, deletion := range deletions {
 		if deletion.Err != nil {
-			e.Node.Remote.QueueDelete(deletion.Key)
+			st.Redis.QueueDelete(deletion.Key)
 		}
-		e.Node.Invalidate(deletion.Key, localcache.Local)
+		st.Invalidate(deletion.Key, localcache.Local)
 	}
 }
 
 // replaceAndAnnounce replaces values in Redis, and announces the keys on the bus, because other nodes may have cached
 // the old values.
-func (e *executor) replaceAndAnnounce(ctx context.Context, replacements []l2.Replacement) {
-	e.Node.Remote.Leases.ReplaceMany(ctx, replacements)
+func (st *Storer) replaceAndAnnounce(ctx context.Context, replacements []l2.Replacement) {
+	st.Leases.ReplaceMany(ctx, replacements)
 	keys := lists.Map(replacements, func(p l2.Replacement) string { return p.Key })
-	_ = e.Node.Remote.Announce(ctx, keys) // a failed announcement is retried in the background
+	_ = st.Redis.Announce(ctx, keys) // a failed announcement is retried in the background
 }
 
 // markOverwritten tells a running load that this node has written its key. The load may be nil.
@@ -174,12 +174,12 @@ func markOverwritten(load *claim) {
 //  3. The writer's next read fetches v1, before the load has deleted v1 again.
 //
 // A load that is not storing yet will notice the write and store nothing, so it needs no wait.
-func (e *executor) awaitUndoneStores(ctx context.Context, fetches []*Fetch) error {
-	if !e.NoMarkers {
+func (fr *Fetcher) awaitUndoneStores(ctx context.Context, fetches []*Fetch) error {
+	if !fr.NoMarkers {
 		return nil
 	}
 	for _, f := range fetches {
-		load := e.loads.Running(f.Key)
+		load := fr.Board.loads.Running(f.Key)
 		if load == nil || !load.Result.status.overwritten.Load() || load.Result.status.get().state != storing {
 			continue
 		}
@@ -200,14 +200,14 @@ func (e *executor) awaitUndoneStores(ctx context.Context, fetches []*Fetch) erro
 //
 // So the value is superseded if its load began before the read's own staleness bound, or before the last fence. A
 // default read takes the value, because otherwise each slow load would run twice.
-func (e *executor) supersedes(f *flight) *storedValue {
+func (d *Driver) supersedes(f *flight) *storedValue {
 	awaited := f.awaitedResult()
-	if !e.plan.strategy.shared() || f.reply.State != l2.Missing || awaited == nil || awaited.created == nil {
+	if !d.plan.rules.shared() || f.reply.State != l2.Missing || awaited == nil || awaited.created == nil {
 		return nil
 	}
-	needed := e.owner(f.key).LastFence()
-	if e.plan.Bounded {
-		needed = max(needed, e.plan.NotBefore)
+	needed := d.owner(f.key).LastFence()
+	if d.plan.Bounded {
+		needed = max(needed, d.plan.NotBefore)
 	}
 	if awaited.created.began < needed {
 		return awaited.created

@@ -28,27 +28,27 @@ import (
 //
 // From here on, only readers whose staleness bound reaches back to the start of the load may join: see
 // inflight.Table.ShareLoad. A hedged load ends no token here, because no reader joins it by a token.
-func (e *executor) beginUnleased(a *attempt, waitsForRedis bool) {
+func (st *Storer) beginUnleased(a *attempt, waitsForRedis bool) {
 	switch {
-	case e.plan.strategy.extraLoad:
-	case !waitsForRedis && e.mayReplaceL1Only(a): // otherwise readers may get the result before L1 does: see offerEarly
+	case st.plan.rules.extraLoad:
+	case !waitsForRedis && st.mayReplaceL1Only(a): // otherwise readers may get the result before L1 does: see offerEarly
 		a.replacesL1Only = true
-		e.flights.OrderLoad(&a.Flight)
+		st.Board.flights.OrderLoad(&a.Flight)
 	default:
-		e.flights.Found(&a.Flight, inflight.Unknown()) // a later reply of an overlapping flight ends the token below
-		e.View.Discard(a.Key)
+		st.Board.flights.Found(&a.Flight, inflight.Unknown()) // a later reply of an overlapping flight ends the token below
+		st.L1.View.Discard(a.Key)
 	}
-	a.l1Token = e.View.Token(a.Key, e.Node.L1Only)
-	hasBound := e.Node.DegradedTTL == 0 || a.unmarked() && !e.owner(a.key).Degraded()
-	cachedForBound := !errors.Is(a.noLeaseReason, errLeased) && hasBound && !e.lag.Within(a.Key, a.began)
+	a.l1Token = st.L1.View.Token(a.Key, st.L1Only)
+	hasBound := st.DegradedTTL == 0 || a.unmarked() && !st.owner(a.key).Degraded()
+	cachedForBound := !errors.Is(a.noLeaseReason, errLeased) && hasBound && !st.L1.lag.Within(a.Key, a.began)
 	if cachedForBound {
-		e.flights.ShareLoad(&a.Flight, a.l1Token, a.began)
+		st.Board.flights.ShareLoad(&a.Flight, a.l1Token, a.began)
 	}
 }
 
 // loadsInOutage reports whether a flight will load its key because Redis, or the bus of a client without Redis, fails.
-func (e *executor) loadsInOutage(f *Fetch) bool {
-	if !e.plan.strategy.shared() || !e.plan.loads() {
+func (fr *Fetcher) loadsInOutage(f *Fetch) bool {
+	if !fr.plan.rules.shared() || !fr.plan.loads() {
 		return false
 	}
 	if f.reply.State == l2.Missing {
@@ -60,82 +60,82 @@ func (e *executor) loadsInOutage(f *Fetch) bool {
 // mayReplaceL1Only reports whether L1 may go on serving the last load's result while an attempt loads. Default reads
 // then do not wait for the loads of stricter reads. L1 must hold no value from Redis, and no hedged load may run, which
 // could store an older result afterwards.
-func (e *executor) mayReplaceL1Only(a *attempt) bool {
-	if !e.loadsInOutage(a.Fetch) || e.loads.Running(a.Key.Twin()) != nil {
+func (st *Storer) mayReplaceL1Only(a *attempt) bool {
+	if !st.fetcher.loadsInOutage(a.Fetch) || st.Board.loads.Running(a.Key.Twin()) != nil {
 		return false
 	}
-	record, _, held := e.View.PeekValue(a.Key)
+	record, _, held := st.L1.View.PeekValue(a.Key)
 	return !held || record.L1Only && !record.Missing
 }
 
 // usefulWhileCached is the step usefulUntil of the strategies that cache their results.
-func (e *executor) usefulWhileCached(a *attempt) localcache.Instant {
+func (st *Storer) usefulWhileCached(a *attempt) localcache.Instant {
 	switch {
-	case a.noLeaseReason == nil, a.unmarked(), e.plan.savesLastGood:
+	case a.noLeaseReason == nil, a.unmarked(), st.plan.savesLastGood:
 		return localcache.Never
 	case errors.Is(a.noLeaseReason, errLeased):
 		return 0
 	}
-	return localcache.Now().Add(e.Node.MaxStaleness) // only L1 caches the result: see cacheL1Only
+	return localcache.Now().Add(st.MaxStaleness) // only L1 caches the result: see cacheL1Only
 }
 
 // cacheUnleased caches the result of a load without a lease in L1, unless another node is about to store the item.
-func (e *executor) cacheUnleased(a *attempt) {
+func (st *Storer) cacheUnleased(a *attempt) {
 	if a.replacesL1Only {
-		e.flights.OrderLoad(&a.Flight)
+		st.Board.flights.OrderLoad(&a.Flight)
 	}
-	cached := a.encoded.ok && !errors.Is(a.noLeaseReason, errLeased) && e.cacheL1Only(a)
+	cached := a.encoded.ok && !errors.Is(a.noLeaseReason, errLeased) && st.cacheL1Only(a)
 	if a.replacesL1Only && !cached && errs.Failure(a.outcome.err) == nil {
-		e.View.Discard(a.Key) // the readers get a newer result than L1 holds
+		st.L1.View.Discard(a.Key) // the readers get a newer result than L1 holds
 	}
 }
 
 // cacheL1Only caches a loaded result in L1 although Redis has not stored it, and reports whether L1 took it. Redis may
 // never send an invalidation for the entry. So it expires after at most MaxStaleness, even on a client without a
 // staleness bound.
-func (e *executor) cacheL1Only(a *attempt) (cached bool) {
+func (st *Storer) cacheL1Only(a *attempt) (cached bool) {
 	entry, began := a.encoded.entry, a.began
-	ttl := min(e.Expiry.TTL, cmp.Or(entry.TTL, e.Expiry.TTL), e.Expiry.Local(entry))
+	ttl := min(st.Expiry.TTL, cmp.Or(entry.TTL, st.Expiry.TTL), st.Expiry.Local(entry))
 	if a.outcome.absent {
-		ttl = e.Expiry.Absent(entry)
+		ttl = st.Expiry.Absent(entry)
 	}
 	if entry.NoStore || a.outcome.absent && ttl == 0 {
 		return false // the cache is configured not to store this result
 	}
 	if !a.unmarked() {
-		e.noteUnstored(a.Key, a.noLeaseReason)
+		st.noteUnstored(a.Key, a.noLeaseReason)
 	}
-	ttl = min(ttl, e.Node.MaxStaleness, cmp.Or(e.Node.DegradedTTL, ttl))
-	if ttl <= 0 || e.lag.Within(a.Key, began) {
+	ttl = min(ttl, st.MaxStaleness, cmp.Or(st.DegradedTTL, ttl))
+	if ttl <= 0 || st.L1.lag.Within(a.Key, began) {
 		return false
 	}
 	record, deadline := Record{Absent: a.outcome.absent, L1Only: true, at: began}, began.Add(ttl)
-	result := e.Values.fill(e.View, a.Key, a.l1Token, record, a.outcome.value, deadline, a.bytes)
+	result := st.L1.put(a.Key, a.l1Token, record, a.outcome.value, deadline, a.bytes)
 	return result == localcache.Filled && localcache.Now() < deadline
 }
 
 // endWithL1Only ends a flight with a result that another load has cached only in L1, if that result is recent enough
 // for all the flight's readers. It reports whether it has ended the flight.
-func (e *executor) endWithL1Only(f *flight) bool {
-	found, info, ok := e.View.PeekValue(f.Key)
-	if !ok || !found.L1Only || found.Missing || info.State != localcache.Servable || found.at < e.plan.NotBefore {
+func (d *Driver) endWithL1Only(f *flight) bool {
+	found, info, ok := d.L1.View.PeekValue(f.Key)
+	if !ok || !found.L1Only || found.Missing || info.State != localcache.Servable || found.at < d.plan.NotBefore {
 		return false
 	}
-	o := outcome{value: e.Values.Of(found), absent: found.Absent, followed: true}
+	o := outcome{value: d.L1.Values.Of(found), absent: found.Absent, followed: true}
 	o.loadedBy = f.status.hedgeCachedBy()
 	if o.absent {
 		o.err = errs.ErrNotFound
 	}
-	if !e.flights.PublishAsOf(&f.Flight, found.at, func() { f.published = o }) {
+	if !d.Board.flights.PublishAsOf(&f.Flight, found.at, func() { f.published = o }) {
 		return false
 	}
-	e.cleanUp(f)
+	d.cleanUp(f)
 	return true
 }
 
 // holdsL1Only reports whether L1 holds a loaded result that Redis has not stored. Reads with a wide enough staleness
 // bound still get that result.
-func (p *Pipeline) holdsL1Only(k localcache.Key) bool {
-	found, info, ok := p.View.PeekValue(k)
+func (c *entryCache) holdsL1Only(k localcache.Key) bool {
+	found, info, ok := c.View.PeekValue(k)
 	return ok && found.L1Only && info.State == localcache.Servable
 }

@@ -23,27 +23,27 @@ const (
 )
 
 // skipFetch reports whether the flights skip their fetch, and go straight to their leases.
-func (e *executor) skipFetch(fetches []*Fetch) bool {
+func (fr *Fetcher) skipFetch(fetches []*Fetch) bool {
 	var why skippedFetch
 	switch {
-	case !e.plan.leasesMissing():
+	case !fr.plan.leasesMissing():
 		return false
-	case !e.plan.batch && e.mayPredictMiss(fetches[0]) && e.Node.MissPredictor.Take(fetches[0].Key):
+	case !fr.plan.batch && fr.mayPredictMiss(fetches[0]) && fr.Predictor.Take(fetches[0].Key):
 		why = predictedMiss
-	case e.plan.knownMiss && !slices.ContainsFunc(fetches, e.needsFetch):
+	case fr.plan.knownMiss && !slices.ContainsFunc(fetches, fr.needsFetch):
 		why = knownMiss
 	default:
 		return false
 	}
 	for _, f := range fetches {
-		if !e.flights.Found(&f.Flight, inflight.Unknown()) {
+		if !fr.Board.flights.Found(&f.Flight, inflight.Unknown()) {
 			return false // an overlapping flight has just got an answer from Redis
 		}
 	}
 	for _, f := range fetches {
 		f.reply, f.step, f.skipped = l2.Reply{State: l2.Missing}, takeLease, why
 		if why == knownMiss { // a predicted miss counts once its lease has confirmed it
-			e.count(&e.Counts.RemoteMisses)
+			fr.plan.count(&fr.Counts.RemoteMisses)
 		}
 	}
 	return true
@@ -54,21 +54,21 @@ func (f *Fetch) takeLeaseReply() { f.skipped = notSkipped }
 
 // mayPredictMiss reports whether a wrong prediction would do no harm. The value in Redis must then still answer the
 // read at once, so nothing may be known that would delay or refuse the lease.
-func (e *executor) mayPredictMiss(f *Fetch) bool {
+func (fr *Fetcher) mayPredictMiss(f *Fetch) bool {
 	if f.from.Capabilities().RegistersKeys {
 		return false // per-key tracking would not track the key, and the prediction needs every invalidation
 	}
-	mayQueue := e.Runner.Slots.Max > 0
+	mayQueue := fr.Slots.Max > 0
 	needsRoleCheck := !f.Confirmed
-	hasTags := e.Registry != nil
-	if mayQueue || needsRoleCheck || hasTags || e.needsFetch(f) {
+	hasTags := fr.Registry != nil
+	if mayQueue || needsRoleCheck || hasTags || fr.needsFetch(f) {
 		return false
 	}
-	return !e.backsOff(f) && e.loads.Running(f.Key) == nil
+	return !fr.backsOff(f) && fr.Board.loads.Running(f.Key) == nil
 }
 
 // needsFetch reports whether a flight must fetch its key, even if it expects a miss. It must if L1 holds an older
 // entry, or if no lease may follow that would confirm the miss.
-func (e *executor) needsFetch(f *Fetch) bool {
-	return f.replaces || !e.Node.Remote.Healthy(f.from)
+func (fr *Fetcher) needsFetch(f *Fetch) bool {
+	return f.replaces || !fr.Redis.Healthy(f.from)
 }

@@ -16,10 +16,10 @@ import (
 // refillStrategy rereads the entries of L1 after a reconnect. Its reads have no loader.
 var refillStrategy = strategy{
 	rules:       rules{loading: forCaller, fillsL1: true},
-	acquire:     (*executor).acquireNothing,
-	usefulUntil: (*executor).usefulNever,
-	store:       (*executor).storeNothing,
-	release:     (*executor).releaseNothing,
+	acquire:     (*Storer).acquireNothing,
+	usefulUntil: (*Storer).usefulNever,
+	store:       (*Storer).storeNothing,
+	release:     (*Storer).releaseNothing,
 }
 
 // Items yields the keys that L1 has stored, newest first. It implements refill.Cache.
@@ -28,7 +28,7 @@ func (p *Pipeline) Items() iter.Seq[refill.Item] {
 		if p.Flags()&Untracked != 0 {
 			return
 		}
-		for name, added := range p.names.Newest() {
+		for name, added := range p.L1.names.Newest() {
 			if !yield(refill.Item{Cache: p, Name: name, Key: p.View.Key(name), Added: added}) {
 				return
 			}
@@ -38,8 +38,8 @@ func (p *Pipeline) Items() iter.Seq[refill.Item] {
 
 // needsName reports whether an element of the list of cached keys still stands for an entry of L1. It does not if the
 // entry is gone, or if the key was cached again after added, which has added a newer element.
-func (p *Pipeline) needsName(key string, added names.Time) bool {
-	filled, ok := p.View.FilledAt(p.View.Key(key))
+func (c *entryCache) needsName(key string, added names.Time) bool {
+	filled, ok := c.View.FilledAt(c.View.Key(key))
 	return ok && !names.At(int64(filled)).After(added)
 }
 
@@ -48,7 +48,7 @@ func (p *Pipeline) needsName(key string, added names.Time) bool {
 func (p *Pipeline) Refill(ctx context.Context, from *servers.Server, items []refill.Item) (done refill.Progress) {
 	batch := make([]keyRead, 0, len(items))
 	for _, item := range items {
-		if p.needsName(item.Name, item.Added) {
+		if p.L1.needsName(item.Name, item.Added) {
 			batch = append(batch, keyRead{Lookup: Lookup{Key: item.Name, Hash: item.Key}})
 		}
 	}
@@ -77,8 +77,8 @@ func (p *Pipeline) Refill(ctx context.Context, from *servers.Server, items []ref
 
 // dropUnreplaced evicts an entry from before a reconnect, if its refill has asked Redis but stored nothing. The entry
 // may be outdated, and ServeStale would go on serving it.
-func (e *executor) dropUnreplaced(f *Fetch) {
-	if _, old := e.View.Reread(f.Key, f.from.Shard); old && f.Token.Current() {
-		e.View.Invalidate(f.Key, localcache.Local)
+func (fr *Fetcher) dropUnreplaced(f *Fetch) {
+	if _, old := fr.L1.View.Reread(f.Key, f.from.Shard); old && f.Token.Current() {
+		fr.L1.View.Invalidate(f.Key, localcache.Local)
 	}
 }

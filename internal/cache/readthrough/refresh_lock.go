@@ -7,7 +7,6 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/cache/node"
 	"github.com/go-nearcache/nearcache/internal/cache/predict"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -20,21 +19,21 @@ import (
 var refreshStrategy = strategy{
 	rules:       rules{loading: forRefresh},
 	locks:       true,
-	acquire:     (*executor).lockRefreshes,
-	usefulUntil: (*executor).usefulWhileCached,
-	store:       (*executor).storeRefreshes,
-	release:     (*executor).unlockRefreshes,
+	acquire:     (*Storer).lockRefreshes,
+	usefulUntil: (*Storer).usefulWhileCached,
+	store:       (*Storer).storeRefreshes,
+	release:     (*Storer).unlockRefreshes,
 }
 
 // lockRefreshes tries for the refresh locks. Call fetchLocked and confirmDue for the attempts that have got theirs.
-func (e *executor) lockRefreshes(ctx context.Context, attempts []*attempt) {
-	wanted := e.beforeLeases(ctx, attempts, e.checkWritable)
+func (st *Storer) lockRefreshes(ctx context.Context, attempts []*attempt) {
+	wanted := st.beforeLeases(ctx, attempts, st.checkWritable)
 	leases := lists.Map(wanted, func(a *attempt) l2.Lease {
 		key := refreshLockPrefix + a.key
-		e.Node.MissPredictor.ExcludeFromStats(e.View.Key(key), predict.RefreshLockInvalidations)
-		return l2.Lease{Key: e.Keys.Full(key), Marker: l2.NewLease("")}
+		st.Predictor.ExcludeFromStats(st.L1.View.Key(key), predict.RefreshLockInvalidations)
+		return l2.Lease{Key: st.Keys.Full(key), Marker: l2.NewLease("")}
 	})
-	unregistered := e.sendLeases(ctx, wanted, leases) != nil
+	unregistered := st.sendLeases(ctx, wanted, leases) != nil
 	for i, a := range wanted {
 		if leases[i].Acquired {
 			a.refreshLock = &refreshLock{marker: leases[i], unregistered: unregistered}
@@ -42,21 +41,21 @@ func (e *executor) lockRefreshes(ctx context.Context, attempts []*attempt) {
 	}
 }
 
-func (e *executor) storeRefreshes(ctx context.Context, attempts []*attempt) {
-	e.registerLonger(ctx, attempts)
-	lasting := e.borrow() // never ends: cancelling the write could leave a lease that other nodes wait for
-	background.ForEach(len(attempts), func(i int) { e.storeRefreshed(lasting, attempts[i]) })
-	e.unlockRefreshes(ctx, attempts)
+func (st *Storer) storeRefreshes(ctx context.Context, attempts []*attempt) {
+	st.registerLonger(ctx, attempts)
+	lasting := st.caller.borrow() // never ends: cancelling the write could leave a lease that other nodes wait for
+	background.ForEach(len(attempts), func(i int) { st.storeRefreshed(lasting, attempts[i]) })
+	st.unlockRefreshes(ctx, attempts)
 }
 
-func (e *executor) unlockRefreshes(ctx context.Context, attempts []*attempt) {
+func (st *Storer) unlockRefreshes(ctx context.Context, attempts []*attempt) {
 	locked := lists.Filter(attempts, (*attempt).leased)
 	if len(locked) == 0 {
 		return
 	}
 	ctx = context.WithoutCancel(ctx)
 	background.ForEach(len(locked), func(i int) {
-		locked[i].refreshLock.end(ctx, e.Node.Remote)
+		locked[i].refreshLock.end(ctx, st.Leases)
 		locked[i].refreshLock = nil
 	})
 }
@@ -102,14 +101,14 @@ type refreshLock struct {
 //  1. This node finds the value due.
 //  2. Another node finishes its refresh, and deletes the lock key.
 //  3. This node gets the lock, and reloads a value that is new.
-func (e *executor) fetchLocked(ctx context.Context, locked []*attempt) {
+func (st *Storer) fetchLocked(ctx context.Context, locked []*attempt) {
 	fetches := fetchesOfAttempts(locked)
-	e.sendFetch(ctx, fetches, len(locked) == 1)
+	st.fetcher.sendFetch(ctx, fetches, len(locked) == 1)
 	// Look for SourceLag's tombstones, which mark a recent write, after the fetch. A writer sets the tombstone before
 	// the value, so the tombstone of any fetched value is then visible.
-	if e.SourceLag > 0 {
-		keys, _ := e.addresses(fetches)
-		for i, lagging := range e.Node.Remote.Tombstones.WithinLag(ctx, keys, e.LeaseTTL()) {
+	if st.SourceLag > 0 {
+		keys, _ := st.fetcher.addresses(fetches)
+		for i, lagging := range st.Tombstones.WithinLag(ctx, keys, st.LeaseTTL()) {
 			locked[i].refreshLock.lagging = lagging
 		}
 	}
@@ -117,28 +116,28 @@ func (e *executor) fetchLocked(ctx context.Context, locked []*attempt) {
 
 // confirmDue reports whether the value that fetchLocked has found is still due, and was not written within
 // Config.SourceLag. If not, it gives up the lock. keys is the size of the loader call.
-func (e *executor) confirmDue(ctx context.Context, a *attempt, keys int) (due bool) {
+func (st *Storer) confirmDue(ctx context.Context, a *attempt, keys int) (due bool) {
 	// Skip a value that is about to expire. If it expired before a lease replaced it, the result could not be
 	// stored. The script that sets the lease may take two round trips, and Redis rounds the TTL to a millisecond.
 	late := a.reply.TTL/4 < 2*localcache.Now().Sub(a.reply.Fetched)+time.Millisecond
-	e.interpret(ctx, a.Fetch, false)
+	st.fetcher.interpret(ctx, a.Fetch, false)
 	if a.step == finish || late || a.refreshLock.lagging || a.refreshLock.unregistered {
-		e.unlockRefreshes(ctx, []*attempt{a})
+		st.unlockRefreshes(ctx, []*attempt{a})
 		return false
 	}
-	e.Counts.Refreshes.Add(1)
-	a.refreshLock.written, a.refreshLock.unwatch = e.refreshing.Add(a.Key)
-	a.refreshLock.hold(ctx, e.Node, e.Keys.Full(a.key), a.reply, e.newLease(ctx, keys), e.LeaseTTL())
+	st.Counts.Refreshes.Add(1)
+	a.refreshLock.written, a.refreshLock.unwatch = st.Board.refreshing.Add(a.Key)
+	a.refreshLock.hold(ctx, st.storeEnv, st.Keys.Full(a.key), a.reply, st.newLease(ctx, keys))
 	return true
 }
 
 // hold starts the timer that replaces the old value with a lease, just before that value expires.
-func (l *refreshLock) hold(ctx context.Context, n *node.Node, key string, old l2.Reply, lease string, leaseTTL time.Duration) {
+func (l *refreshLock) hold(ctx context.Context, env *storeEnv, key string, old l2.Reply, lease string) {
 	l.key, l.old, l.seen = key, old, localcache.Now()
 	l.leasesAt = old.Fetched.Add(old.TTL - min(leaseMargin, old.TTL/4))
 	l.stop = background.AfterFunc(l.leasesAt.Sub(l.seen), func() {
-		n.Survive(func() {
-			if l.replaceOld(context.WithoutCancel(ctx), n.Remote, []byte(lease), leaseTTL) {
+		env.Survive(func() {
+			if l.replaceOld(context.WithoutCancel(ctx), env.Leases, []byte(lease), env.LeaseTTL()) {
 				l.lease = lease
 			}
 		})
@@ -152,24 +151,24 @@ func (l *refreshLock) hold(ctx context.Context, n *node.Node, key string, old l2
 //  3. A writer stores v1 again. The refresh must not store v2.
 //
 // The writers' invalidations reveal that. If those are late or lost, a longer TTL still reveals it.
-func (l *refreshLock) replaceOld(ctx context.Context, remote *l2.Store, data []byte, ttl time.Duration) bool {
+func (l *refreshLock) replaceOld(ctx context.Context, leases Leases, data []byte, ttl time.Duration) bool {
 	select {
 	case <-l.written:
 		return false
 	default:
 	}
 	left := l.old.TTL - localcache.Now().Sub(l.seen)
-	replaced, _ := remote.Leases.ReplaceDue(ctx, l.key, rueidis.BinaryString(l.old.Data), data, ttl, left)
+	replaced, _ := leases.ReplaceDue(ctx, l.key, rueidis.BinaryString(l.old.Data), data, ttl, left)
 	return replaced
 }
 
 // replace stores the result of the refresh, or deletes the key if ttl is 0. It does nothing if somebody has written the
 // key since it was found due.
-func (l *refreshLock) replace(ctx context.Context, remote *l2.Store, data []byte, ttl time.Duration) bool {
+func (l *refreshLock) replace(ctx context.Context, leases Leases, data []byte, ttl time.Duration) bool {
 	if l.stop(); l.lease == "" {
-		return l.replaceOld(ctx, remote, data, ttl)
+		return l.replaceOld(ctx, leases, data, ttl)
 	}
-	replaced, err := remote.Leases.Replace(ctx, l.key, l.lease, data, ttl)
+	replaced, err := leases.Replace(ctx, l.key, l.lease, data, ttl)
 	if err == nil {
 		l.lease = ""
 	}
@@ -178,34 +177,34 @@ func (l *refreshLock) replace(ctx context.Context, remote *l2.Store, data []byte
 
 // end stops the timer, and removes the lease if it still stands. It deletes the lock key too, unless the load has
 // failed.
-func (l *refreshLock) end(ctx context.Context, remote *l2.Store) {
+func (l *refreshLock) end(ctx context.Context, leases Leases) {
 	if l.stop != nil {
 		l.stop()
 		l.unwatch()
 	}
 	if l.lease != "" {
-		_, _ = remote.Leases.Replace(ctx, l.key, l.lease, nil, 0)
+		_, _ = leases.Replace(ctx, l.key, l.lease, nil, 0)
 	}
 	if !l.keep {
-		_, _ = remote.Leases.Replace(ctx, l.marker.Key, l.marker.Marker, nil, 0)
+		_, _ = leases.Replace(ctx, l.marker.Key, l.marker.Marker, nil, 0)
 	}
 }
 
 // storeRefreshed replaces the old value with the result of a refresh. Values of other Config.Versions in the key are
 // dropped, because they are just as old. A failed load leaves the old value in place.
-func (e *executor) storeRefreshed(ctx context.Context, a *attempt) {
+func (st *Storer) storeRefreshed(ctx context.Context, a *attempt) {
 	if a.outcome.err != nil && !a.outcome.absent {
 		a.refreshLock.keep = errs.Failure(a.outcome.err) != nil
 		return
 	}
-	data, ttl := e.remoteForm(a, &l2.Reply{State: l2.Missing})
-	e.Node.MissPredictor.ExcludeFromStats(a.Key, predict.RefreshInvalidations)
-	a.outcome.stored = a.refreshLock.replace(ctx, e.Node.Remote, data, ttl)
+	data, ttl := st.remoteForm(a, &l2.Reply{State: l2.Missing})
+	st.Predictor.ExcludeFromStats(a.Key, predict.RefreshInvalidations)
+	a.outcome.stored = a.refreshLock.replace(ctx, st.Leases, data, ttl)
 	if a.outcome.stored {
-		e.Node.Invalidate(a.refreshLock.key, localcache.Local)
-		_ = e.Node.Remote.Announce(ctx, []string{a.refreshLock.key}) // a failed announcement is retried in the background
+		st.Invalidate(a.refreshLock.key, localcache.Local)
+		_ = st.Redis.Announce(ctx, []string{a.refreshLock.key}) // a failed announcement is retried in the background
 	} else {
-		e.Node.MissPredictor.ExcludeFromStats(a.Key, predict.NoInvalidations)
-		e.noteUnstored(a.Key, nil)
+		st.Predictor.ExcludeFromStats(a.Key, predict.NoInvalidations)
+		st.noteUnstored(a.Key, nil)
 	}
 }

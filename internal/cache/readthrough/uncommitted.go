@@ -12,31 +12,31 @@ import (
 
 // expectsTransaction reports whether the loader will probably take the reader's transaction, so that its result could
 // not be cached. A wrong guess costs one uncached load, or one lease.
-func (e *executor) expectsTransaction() bool {
-	return e.plan.origin == nil && !e.CacheInTransaction && e.Contexts.Any() && e.borrow().ExpectsTransaction()
+func (d *Driver) expectsTransaction() bool {
+	return d.plan.origin == nil && !d.CacheInTransaction && d.Contexts.Any() && d.borrow().ExpectsTransaction()
 }
 
 // leaveToTransaction ends flights without a load. Readers in a transaction then make unshared loads, and the others
 // start new flights.
-func (e *executor) leaveToTransaction(flights []*flight) {
+func (d *Driver) leaveToTransaction(flights []*flight) {
 	for _, f := range flights {
-		e.Rejections.note(f.Key, "its loader uses the reader's transaction")
+		d.Rejections.note(f.Key, "its loader uses the reader's transaction")
 	}
-	e.fail(flights, errDropped)
+	d.fail(flights, errDropped)
 }
 
 // mayBeUncommitted reports whether a load for the cache has read a row in its caller's transaction. It also warns if no
 // other loads fill the cache.
-func (e *executor) mayBeUncommitted(attempts []*attempt) bool {
-	caches := e.plan.strategy.cachesResult()
-	if e.CacheInTransaction || !caches && !e.plan.strategy.extraLoad {
+func (d *Driver) mayBeUncommitted(attempts []*attempt) bool {
+	caches := d.plan.rules.cachesResult()
+	if d.CacheInTransaction || !caches && !d.plan.rules.extraLoad {
 		return false
 	}
 	inTx := slices.ContainsFunc(attempts, func(a *attempt) bool {
 		return a.outcome.inTx && errs.Failure(a.outcome.err) == nil
 	})
-	if (inTx || caches) && e.uncached.Note(inTx) {
-		e.WarnOnce(OnlyTransactions, "nearcache: a cache is not filled, because its loader uses its callers' "+
+	if (inTx || caches) && d.uncached.Note(inTx) {
+		d.WarnOnce(OnlyTransactions, "nearcache: a cache is not filled, because its loader uses its callers' "+
 			"transactions: read outside them, or set Config.CacheInTransaction if they see only the latest committed rows")
 	}
 	return inTx && caches
@@ -46,15 +46,15 @@ func (e *executor) mayBeUncommitted(attempts []*attempt) bool {
 // others start over. A failure names its own transaction, so it is published as usual.
 //
 // loadAndStore gives up the leases afterwards, so that a slow Redis does not hold back the results.
-func (e *executor) keepPrivate(call loaderCall) {
+func (d *Driver) keepPrivate(call loaderCall) {
 	markDiscarded(call.attempts)
 	for i, a := range call.attempts {
-		e.loads.Release(a.claim)
+		d.Board.loads.Release(a.claim)
 		if errs.Failure(a.outcome.err) != nil {
-			e.end(call.flights[i], a.outcome)
+			d.end(call.flights[i], a.outcome)
 			continue
 		}
-		e.encode(a)
-		e.end(call.flights[i], outcome{err: errDropped, private: new(a.outcome)})
+		d.storer.encode(a)
+		d.end(call.flights[i], outcome{err: errDropped, private: new(a.outcome)})
 	}
 }
