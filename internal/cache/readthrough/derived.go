@@ -45,16 +45,6 @@ func (p *Pipeline) recordHit(ctx context.Context, l Lookup, q Query) {
 	}
 }
 
-// inputDeadline returns when a derived value expires because of one input: at the input's deadline, or when its refresh
-// is due. Only a read of the input starts that refresh, and hits of the derived value read no input. While the refresh
-// is overdue, the derived value is computed once per MaxStaleness.
-func (c *entryCache) inputDeadline(record *Record, deadline localcache.Instant) localcache.Instant {
-	if record.at == 0 {
-		return deadline
-	}
-	return min(deadline, max(record.at, localcache.Now().Add(c.Switches.staleness)))
-}
-
 const notStored = "was not stored, so nothing would invalidate it: see Explain of its cache, and Config.NegativeTTL for an absent item"
 
 // recordMisses records the unanswered keys as inputs of a derived value. It runs before their fetch, so that no

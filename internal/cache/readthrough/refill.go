@@ -6,21 +6,10 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/go-nearcache/nearcache/internal/cache/names"
 	"github.com/go-nearcache/nearcache/internal/cache/refill"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
-	"github.com/go-nearcache/nearcache/localcache"
 )
-
-// refillStrategy rereads the entries of L1 after a reconnect. Its reads have no loader.
-var refillStrategy = strategy{
-	rules:       rules{loading: forCaller, fillsL1: true},
-	acquire:     (*Storer).acquireNothing,
-	usefulUntil: (*Storer).usefulNever,
-	store:       (*Storer).storeNothing,
-	release:     (*Storer).releaseNothing,
-}
 
 // Items yields the keys that L1 has stored, newest first. It implements refill.Cache.
 func (p *Pipeline) Items() iter.Seq[refill.Item] {
@@ -34,13 +23,6 @@ func (p *Pipeline) Items() iter.Seq[refill.Item] {
 			}
 		}
 	}
-}
-
-// needsName reports whether an element of the list of cached keys still stands for an entry of L1. It does not if the
-// entry is gone, or if the key was cached again after added, which has added a newer element.
-func (c *entryCache) needsName(key string, added names.Time) bool {
-	filled, ok := c.View.FilledAt(c.View.Key(key))
-	return ok && !names.At(int64(filled)).After(added)
 }
 
 // Refill fetches the entries again that L1 held before the server's tracking connection was lost. It implements
@@ -73,12 +55,4 @@ func (p *Pipeline) Refill(ctx context.Context, from *servers.Server, items []ref
 		}
 	}
 	return done
-}
-
-// dropUnreplaced evicts an entry from before a reconnect, if its refill has asked Redis but stored nothing. The entry
-// may be outdated, and ServeStale would go on serving it.
-func (fr *Fetcher) dropUnreplaced(f *Fetch) {
-	if _, old := fr.L1.View.Reread(f.Key, f.from.Shard); old && f.Token.Current() {
-		fr.L1.View.Invalidate(f.Key, localcache.Local)
-	}
 }

@@ -1,0 +1,45 @@
+package readthrough
+
+import (
+	"context"
+
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// keepAlive writes this node's alive key, so that nodes which wait for its leases do not take it for dead, and load the
+// items themselves. All loads of a cache share one write per interval. keepAlive returns when the next write is due.
+func (env *driverEnv) keepAlive() localcache.Instant {
+	due, now := env.nextKeepAlive.Load(), localcache.Now()
+	if int64(now) >= due && env.nextKeepAlive.CompareAndSwap(due, int64(now.Add(l2.AliveInterval))) {
+		env.Lifetime.GoOn(context.Background(), func(ctx context.Context) { env.Holders.KeepAlive(ctx, env.Keys.Prefix) })
+	}
+	return localcache.Instant(env.nextKeepAlive.Load())
+}
+
+// watchHolder checks whether the node that holds the lease still sends keepalives. It publishes the answer in the
+// flight's status, from which readers decide on a hedged load. It returns when to check again, or 0 for never.
+func (d *Driver) watchHolder(ctx context.Context, f *flight) localcache.Instant {
+	p := progress{state: awaitingLease}
+	if l2.IsWriteMarker(f.reply.Data) {
+		if d.SourceLag == 0 { // a lagging loader may return an older value than the one that the marker has replaced
+			p.lease = f.reply.Data
+		}
+		f.status.set(p)
+		return 0
+	}
+	p.lease, p.leaseSince = f.leases.lease, f.leases.since
+	holder := l2.HolderOf(d.Keys.Full(f.key), f.reply.Data)
+	publish := func() {
+		p.keys, p.dead = holder.Keys, f.leases.unresponsive
+		f.status.set(p)
+	}
+	publish()
+	silent, until := d.Holders.Silent(ctx, holder, &f.reply)
+	f.leases.noteHolder(silent)
+	publish()
+	if until == localcache.Never {
+		return 0
+	}
+	return until
+}

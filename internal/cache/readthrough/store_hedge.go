@@ -1,0 +1,134 @@
+package readthrough
+
+import (
+	"context"
+
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// hedgeStrategy is the strategy of a hedged load that readers share.
+var hedgeStrategy = strategy{
+	rules:       rules{loading: forAllReaders, fillsL1: true, extraLoad: true},
+	acquire:     (*Storer).beginHedges,
+	usefulUntil: (*Storer).usefulBehindLease,
+	store:       (*Storer).cacheHedges,
+	release:     (*Storer).releaseNothing,
+}
+
+// unsharedLoadStrategy is the strategy of an extra load that only its reader gets: see transaction.go. The hedged load
+// of a private read is such a load too.
+var unsharedLoadStrategy = strategy{
+	rules:       rules{loading: forCaller, extraLoad: true},
+	acquire:     (*Storer).noteOriginalLoads,
+	usefulUntil: (*Storer).usefulNever,
+	store:       (*Storer).cacheHedges,
+	release:     (*Storer).releaseNothing,
+}
+
+// forHedges returns the strategy of a read's hedged loads, or nil if the read makes none.
+func (s *strategy) forHedges() *strategy {
+	switch {
+	case s.extraLoad, s.needsLease():
+		return nil
+	case s.shared():
+		return &hedgeStrategy
+	}
+	return &unsharedLoadStrategy
+}
+
+// beginHedges takes no lease. It lets later readers of the delayed flights share these loads.
+func (st *Storer) beginHedges(ctx context.Context, attempts []*attempt) {
+	for _, a := range attempts {
+		a.noLeaseReason = errHedged
+		a.original.noteHedge(a.claim)
+	}
+	st.noteOriginalLoads(ctx, attempts)
+}
+
+// noteOriginalLoads records the loads that are delayed, for repeatsOriginal.
+func (st *Storer) noteOriginalLoads(_ context.Context, attempts []*attempt) {
+	if st.NoRedis {
+		for _, a := range attempts {
+			a.originalLoad = st.Board.loads.Running(a.Key)
+		}
+	}
+}
+
+func (st *Storer) usefulBehindLease(a *attempt) (until localcache.Instant) {
+	a.original.whileAtLease(func() { until = localcache.Now().Add(st.MaxStaleness) })
+	return until
+}
+
+func (st *Storer) cacheHedges(_ context.Context, attempts []*attempt) {
+	for _, a := range attempts {
+		st.cacheHedge(a)
+	}
+}
+
+// cacheHedge runs before the readers of a hedged load get its result. It keeps later reads from going back in time:
+//
+//  1. The original flight fetches or loads v1, and is delayed.
+//  2. The database changes. The hedged load returns v2 to a reader.
+//  3. That reader reads again, joins the original flight, and gets v1.
+//
+// If the original flight only waits for a lease, L1 caches the hedged result, which then answers that flight too.
+// Otherwise cacheHedge invalidates the key locally, so that nobody joins the original flight and it cannot fill L1.
+// Neither is needed if the two results are known to be equal, or if the flight will compare them.
+func (st *Storer) cacheHedge(a *attempt) {
+	cache := func() bool { return st.cacheL1Only(a) }
+	if a.original != nil && a.encoded.ok && a.original.cacheWhileAtLease(st.plan.reader, cache) {
+		st.Board.waiters.Wake(a.Key) // the original flight wakes and takes the cached result: see endWithL1Only
+		return
+	}
+	staysInOrder := errs.Failure(a.outcome.err) != nil || st.servesSame(a) || st.repeatsOriginal(a) || st.compareWithFetches(a)
+	if !staysInOrder {
+		st.L1.View.Discard(a.Key)
+	}
+}
+
+// compareWithFetches makes the key's running fetches compare their replies with a hedged result. It reports whether
+// that replaces the invalidation. On an overloaded node every fetch is hedged, so invalidations would keep L1 empty,
+// and the node overloaded.
+func (st *Storer) compareWithFetches(a *attempt) bool {
+	if !a.encoded.ok {
+		return false
+	}
+	stored := l2.AbsentMarker
+	if !a.outcome.absent {
+		data, _ := st.Codec.Merge(nil, a.encoded.data, a.start)
+		stored = string(data)
+	}
+	if !st.Board.flights.Hedged(a.Name, st.fetcher.findingOf(stored, st.Board.flights.LastStored(a.Name))) {
+		return false
+	}
+	_, holdsOther := st.L1.View.FilledAt(a.Key) // looked up last, because a fill from before Hedged was not compared
+	return !holdsOther
+}
+
+// servesSame reports whether L1 already serves the result of an attempt.
+func (st *Storer) servesSame(a *attempt) bool {
+	held, info, ok := st.L1.View.PeekValue(a.Key)
+	if !ok || info.State != localcache.Servable || held.L1Only {
+		return false
+	}
+	if held.Absent || a.outcome.absent {
+		return held.Absent == a.outcome.absent && !held.Missing
+	}
+	return a.outcome.err == nil && st.Codec.Equal(st.L1.Values.Of(held), a.outcome.value)
+}
+
+// repeatsOriginal reports whether the original load has ended with the same result as the hedged load. It applies only
+// to a client without Redis. There, every later result comes from a later load, and so cannot be older.
+func (st *Storer) repeatsOriginal(a *attempt) bool {
+	if a.originalLoad == nil || st.Board.loads.Running(a.Key) == a.originalLoad {
+		return false
+	}
+	original := &a.originalLoad.Result.outcome
+	if original.absent || a.outcome.absent {
+		return original.absent == a.outcome.absent
+	}
+	hasValue := original.err == nil && original.stale == nil && !original.value.Empty()
+	return hasValue && a.outcome.err == nil && st.Codec.Equal(original.value, a.outcome.value)
+}

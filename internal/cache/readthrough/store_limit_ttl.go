@@ -1,0 +1,32 @@
+package readthrough
+
+import (
+	"maps"
+
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/errs"
+)
+
+// takeTTLLimits gives each attempt the limit that the loader has set for its key, and warns of probable mistakes.
+func (st *Storer) takeTTLLimits(limits map[string]expiry.Limit, attempts []*attempt) {
+	if len(limits) == 0 || !st.plan.rules.cachesResult() {
+		return
+	}
+	unrequested := maps.Clone(limits)
+	for _, a := range attempts {
+		key := st.Keys.User(a.key)
+		delete(unrequested, key)
+		a.ttlLimit = limits[key]
+		if a.ttlLimit.Forbids() && errs.Failure(a.outcome.err) == nil {
+			st.Rejections.note(a.Key, "its loader has called LimitTTL with less than 1 ms, or respelled its UUID")
+		}
+		if a.ttlLimit.LacksUnit() {
+			st.WarnOnce(UnitlessLimit, "nearcache: LimitTTL got a positive duration below 1 ms, so the item is not stored: "+
+				"multiply a number of seconds by time.Second")
+		}
+	}
+	if len(unrequested) > 0 {
+		st.WarnOnce(UnrequestedLimit, "nearcache: LimitTTL got a key that the loader was not asked for, and ignores it: "+
+			"pass the loader's own key, without Config.Prefix")
+	}
+}
