@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/load"
 )
 
 // LimitTTL lets a loader cache its result for key for at most d, for example to obey an upstream's max-age. Pass the
@@ -32,14 +32,14 @@ func LimitTTL[K comparable](ctx context.Context, key K, d time.Duration) {
 	if keycodec.CheckType(reflect.TypeFor[K]()) == nil {
 		text, _ = keycodec.Format(key)
 	}
-	readthrough.LimitTTL(ctx, text, d)
+	load.LimitTTL(ctx, text, d)
 }
 
 // Previous returns, inside Config.Load, the item's previous value if this node knows one. That is the value that a
 // refresh replaces (RefreshAhead, StaleWhileRevalidate), or the one that Config.FailSafe remembers. A loader can
 // validate it against the database, by an ETag or a version, and return it again. If there is none, or it has another
 // type, ok is false.
-func Previous[V any](ctx context.Context) (previous V, ok bool) { return readthrough.Previous[V](ctx) }
+func Previous[V any](ctx context.Context) (previous V, ok bool) { return load.Previous[V](ctx) }
 
 // LoadFromGetter adapts a function in the shape of groupcache's Getter, which passes its value to a sink, to
 // Config.Load. The second argument makes a sink that stores the value in a byte slice:

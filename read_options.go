@@ -3,16 +3,16 @@ package nearcache
 import (
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 )
 
 // A ReadOption changes one read: [Fresh], [MaxStaleness], [NoLoad], or a constant of [Bypass].
 type ReadOption interface {
-	apply(readthrough.Options) readthrough.Options
+	apply(readopt.Options) readopt.Options
 }
 
-func readOptions(options []ReadOption) (o readthrough.Options) {
+func readOptions(options []ReadOption) (o readopt.Options) {
 	for _, option := range options {
 		o = option.apply(o)
 	}
@@ -21,8 +21,8 @@ func readOptions(options []ReadOption) (o readthrough.Options) {
 
 type stalenessOption time.Duration
 
-func (d stalenessOption) apply(o readthrough.Options) readthrough.Options {
-	o.Flags |= readthrough.Bounded
+func (d stalenessOption) apply(o readopt.Options) readopt.Options {
+	o.Flags |= readopt.Bounded
 	o.Staleness = time.Duration(d)
 	return o
 }
@@ -42,8 +42,8 @@ func MaxStaleness(d time.Duration) ReadOption {
 
 type noLoadOption struct{}
 
-func (noLoadOption) apply(o readthrough.Options) readthrough.Options {
-	o.Flags |= readthrough.NoLoad | readthrough.NoStore
+func (noLoadOption) apply(o readopt.Options) readopt.Options {
+	o.Flags |= readopt.NoLoad | readopt.NoStore
 	return o
 }
 

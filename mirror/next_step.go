@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -180,7 +180,7 @@ func (m *mirror) isWithinBound(q *query, s state) bool {
 // or one that avoids stale answers, first tries for a current state, unless Redis is already failing.
 func (m *mirror) staleAge(q *query, s state, failing bool) time.Duration {
 	now := localcache.Now()
-	accepts := m.staleLimit > 0 && q.flags&(readthrough.Bounded|readthrough.BypassL1) == 0
+	accepts := m.staleLimit > 0 && q.flags&(readopt.Bounded|readopt.BypassL1) == 0
 	triesFirst := (q.avoidsStale || s.passed < m.barriers.count) && !failing && q.patience != exhausted
 	tooOld := s.passed < m.barriers.atFlush || s.asOf < now.Add(-m.staleLimit)
 	if !accepts || triesFirst || tooOld || errors.Is(q.fetchErr, ErrLeased) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -72,16 +73,16 @@ func (v *Verify) compare(ctx context.Context, hit readthrough.Hit) {
 	p := v.Reads
 	// Skip an entry that L1 has stopped serving. Round trips for it would delay the queued samples until they are
 	// outdated too.
-	if _, serves := readthrough.StillServed(p, hit); !serves {
+	if _, serves := stillServed(p, hit); !serves {
 		v.Counts.Unresolved.Add(1)
 		return
 	}
-	value, state, err := readthrough.ReadRedis(ctx, p, hit.Key)
+	value, state, err := readRedis(ctx, p, hit.Key)
 	if state == l2.Unavailable {
 		v.Counts.Unresolved.Add(1)
 		return
 	}
-	age, serves := readthrough.ServedAfterFence(ctx, p, hit)
+	age, serves := servedAfterFence(ctx, p, hit)
 	switch {
 	case !serves:
 		v.Counts.Unresolved.Add(1)
@@ -100,7 +101,7 @@ func (v *Verify) compare(ctx context.Context, hit readthrough.Hit) {
 }
 
 // absentState returns what Redis should hold for a not-found result in L1: no key, or a not-found marker.
-func absentState(record *readthrough.Record) l2.State {
+func absentState(record *entries.Record) l2.State {
 	if record.Missing {
 		return l2.Missing
 	}

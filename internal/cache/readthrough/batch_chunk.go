@@ -3,6 +3,8 @@ package readthrough
 import (
 	"cmp"
 
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/flight"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -13,7 +15,7 @@ import (
 // startChunks is start for a batch.
 func (r *read) startChunks(batch []keyRead) {
 	for rest := batch; ; {
-		var chunk []*flight
+		var chunk []*flight.Flight
 		chunk, rest = r.nextChunk(rest, 0)
 		if len(chunk) == 0 {
 			return
@@ -24,7 +26,7 @@ func (r *read) startChunks(batch []keyRead) {
 		}
 		late := r.fetchChunk(chunk)
 		if send.Expired(r.ctx) {
-			failUnanswered(rest, contextError(r.ctx))
+			failUnanswered(rest, plan.ContextError(r.ctx))
 			return
 		}
 		if late && r.lacksTimeFor(rest, len(chunk)) { // see hedge_chunk.go
@@ -36,7 +38,7 @@ func (r *read) startChunks(batch []keyRead) {
 
 // nextChunk gives flights to the first keys, until the read leads limit flights. A limit of 0 means as many as fit into
 // one round trip. nextChunk returns those flights, and the keys that it has not reached.
-func (r *read) nextChunk(keys []keyRead, limit int) (led []*flight, rest []keyRead) {
+func (r *read) nextChunk(keys []keyRead, limit int) (led []*flight.Flight, rest []keyRead) {
 	for i := range keys {
 		s := &keys[i]
 		if s.answered {
@@ -48,7 +50,7 @@ func (r *read) nextChunk(keys []keyRead, limit int) (led []*flight, rest []keyRe
 		}
 		if led == nil {
 			limit = cmp.Or(limit, r.chunkSize(keys[i:]))
-			led = make([]*flight, 0, limit)
+			led = make([]*flight.Flight, 0, limit)
 		}
 		led = append(led, s.flight)
 		if len(led) == limit {
@@ -60,33 +62,33 @@ func (r *read) nextChunk(keys []keyRead, limit int) (led []*flight, rest []keyRe
 
 // chunkSize returns how many of the keys one chunk takes. A read that shares no flights needs only one chunk.
 func (r *read) chunkSize(keys []keyRead) int {
-	if len(keys) == 1 || !r.plan.rules.shared() {
+	if len(keys) == 1 || !r.plan.Rules.Shared() {
 		return len(keys)
 	}
-	return min(len(keys), r.p.Node.Remote.BatchKeys(r.p.Keys.Prefix, keys[0].Key, &r.p.board.itemSize))
+	return min(len(keys), r.p.Node.Remote.BatchKeys(r.p.Keys.Prefix, keys[0].Key, &r.p.board.ItemSize))
 }
 
 // fetchChunk is startFetch for a chunk that others follow. It waits for the fetch, so that a batch does not send all
 // its chunks at once. It stops waiting when the reader must act, and reports whether that is because a hedged load is
 // due.
-func (r *read) fetchChunk(flights []*flight) (late bool) {
+func (r *read) fetchChunk(flights []*flight.Flight) (late bool) {
 	now := localcache.Now()
 	if !r.mayActDuringFetch(now) {
-		r.driver.drive(r.ctx, flights)
+		r.driver.Drive(r.ctx, flights)
 		return false
 	}
 	done := make(chan struct{})
-	r.driver.driveAside(flights, done)
-	times := &r.plan.schedule
-	acts := earlier(cmp.Or(times.check, times.fallBack), times.half)
-	hedges := acts == times.half
+	r.driver.DriveAside(flights, done)
+	times := &r.plan.Schedule
+	acts := plan.Earlier(cmp.Or(times.Check, times.FallBack), times.Half)
+	hedges := acts == times.Half
 	if hedges {
-		acts = max(acts, now.Add(r.p.hedgeDelay()))
+		acts = max(acts, now.Add(r.p.HedgeDelay()))
 	}
 	select {
 	case <-done:
 	case <-r.ctx.Done():
-	case <-at(acts):
+	case <-plan.TimerAt(acts):
 		return hedges
 	}
 	return false

@@ -6,6 +6,8 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/deps"
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
+	"github.com/go-nearcache/nearcache/internal/cache/readopt"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -21,7 +23,7 @@ func (p *Pipeline) addInput(set *deps.Set, key string, notBefore localcache.Inst
 	// Check for a bypass or a closed cache after Add. The code that sets such a flag afterwards invalidates the derived
 	// values of all recorded inputs. In the other order, that could happen between the check and Add, and this derived
 	// value would stay cached.
-	if notBefore == localcache.Never || p.Flags()&skipsL1 != 0 {
+	if notBefore == localcache.Never || p.Flags()&readopt.SkipsL1 != 0 {
 		set.Refuse(full, deps.Bypassed)
 	}
 	return full
@@ -29,7 +31,7 @@ func (p *Pipeline) addInput(set *deps.Set, key string, notBefore localcache.Inst
 
 // recordHit records a hit as an input of a derived value. An invalidation between the hit and this call would not reach
 // the derived value. So recordHit adds the key, and then checks that L1 still holds the same record.
-func (p *Pipeline) recordHit(ctx context.Context, l Lookup, q Query) {
+func (p *Pipeline) recordHit(ctx context.Context, l entries.Lookup, q readopt.Query) {
 	set := loadcall.InputsOf(ctx)
 	full := p.addInput(set, l.Key, q.NotBefore)
 	switch held, info, _ := p.View.PeekValue(l.Hash); {
@@ -37,11 +39,11 @@ func (p *Pipeline) recordHit(ctx context.Context, l Lookup, q Query) {
 		set.Changed(full)
 	case held.L1Only && held.Missing:
 		set.Confirm(full, info.Epoch, info.Deadline)
-		set.NoteUnpushed(held.at)
+		set.NoteUnpushed(held.At)
 	case held.L1Only:
 		set.Refuse(full, notStored)
 	default:
-		set.Confirm(full, info.Epoch, p.L1.inputDeadline(held, info.Deadline))
+		set.Confirm(full, info.Epoch, p.L1.InputDeadline(held, info.Deadline))
 	}
 }
 
@@ -71,21 +73,21 @@ func (p *Pipeline) recordMiss(set *deps.Set, full string, k *keyRead) {
 		return
 	}
 	f := k.flight
-	switch reply, deadline := f.published.reply, localcache.Instant(f.inputDeadline.Load()); {
-	case f.published.stored:
-		if set.Changed(full); f.published.absent && p.Expiry.NegativeTTL == 0 {
+	switch reply, deadline := f.Published.Reply, localcache.Instant(f.InputDeadline.Load()); {
+	case f.Published.Stored:
+		if set.Changed(full); f.Published.Absent && p.Expiry.NegativeTTL == 0 {
 			set.Refuse(full, notStored)
 		}
 	case deadline != 0:
-		set.Confirm(full, f.from.Shard.Epoch(), deadline)
-	case f.published.err == nil || f.published.absent:
+		set.Confirm(full, f.From.Shard.Epoch(), deadline)
+	case f.Published.Err == nil || f.Published.Absent:
 		set.Refuse(full, notStored)
-	case reply != nil && reply.State == l2.Missing && k.flight.Token.Of(reply.Shard) && f.maxTTL > 0 && p.owner(k.Key).Pushes():
+	case reply != nil && reply.State == l2.Missing && k.flight.Token.Of(reply.Shard) && f.MaxTTL > 0 && p.Owner(k.Key).Pushes():
 		// The key is missing, and Redis will push its creation. So the derived value may be cached even without
 		// Config.NegativeTTL. That does not hold on a bus, where a node does not announce the values that it loads.
 		set.Confirm(full, reply.Shard.Epoch(), reply.Fetched.Add(p.Expiry.Local(expiry.Entry{})))
 		if reply.Unregistered {
-			set.ExpireAt(reply.Fetched.Add(p.staleness))
+			set.ExpireAt(reply.Fetched.Add(p.Staleness))
 			set.NoteUnpushed(reply.Fetched)
 		}
 	default:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/diag"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
@@ -23,7 +24,7 @@ func staleOption(reason error) string {
 }
 
 // noteStale remembers the stale answers of a batch, and returns the oldest.
-func (p *Pipeline) noteStale(batch []keyRead) (oldest StaleAnswer, found bool) {
+func (p *Pipeline) noteStale(batch []keyRead) (oldest diag.StaleAnswer, found bool) {
 	for i := range batch {
 		result := &batch[i].answer
 		if !result.Stale {
@@ -33,8 +34,8 @@ func (p *Pipeline) noteStale(batch []keyRead) (oldest StaleAnswer, found bool) {
 		if option == "" {
 			continue
 		}
-		answer := StaleAnswer{Option: option, Age: result.Age, Reason: result.Reason, At: time.Now()}
-		p.StaleAnswers.note(batch[i].Hash, answer)
+		answer := diag.StaleAnswer{Option: option, Age: result.Age, Reason: result.Reason, At: time.Now()}
+		p.StaleAnswers.Note(batch[i].Hash, answer)
 		if !found || answer.Age > oldest.Age {
 			oldest, found = answer, true
 		}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/flight"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -12,7 +13,7 @@ import (
 
 // patience is how long a reader with a late chunk still waits for Redis: half its remaining time. The other half is for
 // a hedged load.
-func (r *read) patience() time.Duration { return r.plan.schedule.deadline.Sub(localcache.Now()) / 2 }
+func (r *read) patience() time.Duration { return r.plan.Schedule.Deadline.Sub(localcache.Now()) / 2 }
 
 // lacksTimeFor reports whether the remaining chunks would exceed the reader's patience, if each of them is late too.
 func (r *read) lacksTimeFor(rest []keyRead, keysPerChunk int) bool {
@@ -23,7 +24,7 @@ func (r *read) lacksTimeFor(rest []keyRead, keysPerChunk int) bool {
 		}
 	}
 	chunks := (keys + keysPerChunk - 1) / keysPerChunk
-	return time.Duration(chunks)*r.p.hedgeDelay() > r.patience()
+	return time.Duration(chunks)*r.p.HedgeDelay() > r.patience()
 }
 
 // sendRest sends all remaining keys at once. These
@@ -33,10 +34,10 @@ func (r *read) sendRest(rest []keyRead) {
 	if len(flights) == 0 {
 		return
 	}
-	backdate(flights, max(r.p.hedgeDelay()-r.patience(), 0))
+	flight.Backdate(flights, max(r.p.HedgeDelay()-r.patience(), 0))
 	// One fetch would send its round trips one after the other, and so take longer than late chunks, which overlap.
 	keysPerFetch := max(r.chunkSize(rest), 1+(len(flights)-1)/background.MaxParallel)
 	for some := range slices.Chunk(flights, keysPerFetch) {
-		r.driver.driveAside(some, nil)
+		r.driver.DriveAside(some, nil)
 	}
 }

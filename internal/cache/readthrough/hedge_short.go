@@ -2,6 +2,7 @@ package readthrough
 
 import (
 	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -9,7 +10,7 @@ import (
 // mayHedgeShort reports whether a reader with a deadline can run the node's short hedge for all readers. If its loads
 // end with its call, it must have a quarter of its time left.
 func (r *read) mayHedgeShort(now localcache.Instant) bool {
-	request, deadline := r.driver.borrow(), r.plan.schedule.deadline
+	request, deadline := r.driver.Borrow(), r.plan.Schedule.Deadline
 	switch {
 	case request.MayUseConnection():
 		return false
@@ -20,12 +21,12 @@ func (r *read) mayHedgeShort(now localcache.Instant) bool {
 }
 
 // takeShortHedge takes the right to make a short hedge beside the lease that a key's flight waits for, if one is due.
-func (r *read) takeShortHedge(key localcache.Key, p progress, now localcache.Instant) (_ shortHedge, taken bool) {
-	timeout := max(r.plan.schedule.deadline.Sub(r.plan.Began), loadcall.MinPatience)
-	h := shortHedge{limit: timeout / 2, lease: r.p.board.lateLeases.of(key, p, r.p.LeaseTTL())}
-	if l2.IsWriteMarker(p.lease) {
-		return h, r.p.board.lateLeases.takeBesideWrite(h, now)
+func (r *read) takeShortHedge(key localcache.Key, p board.Progress, now localcache.Instant) (_ board.ShortHedge, taken bool) {
+	timeout := max(r.plan.Schedule.Deadline.Sub(r.plan.Began), loadcall.MinPatience)
+	h := board.ShortHedge{Limit: timeout / 2, Lease: r.p.board.LateLeases.Of(key, p, r.p.LeaseTTL())}
+	if l2.IsWriteMarker(p.Lease) {
+		return h, r.p.board.LateLeases.TakeBesideWrite(h, now)
 	}
-	isDue := now.Sub(min(h.lease.since, p.leaseSince)) >= timeout
-	return h, isDue && h.lease.hedged.CompareAndSwap(false, true)
+	isDue := now.Sub(min(h.Lease.Since, p.LeaseSince)) >= timeout
+	return h, isDue && h.Lease.Hedged.CompareAndSwap(false, true)
 }

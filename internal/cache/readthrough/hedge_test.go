@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -22,28 +24,28 @@ func TestDecideHedge(t *testing.T) {
 		never     = steps{wait, wait, wait, wait}
 		afterHalf = steps{wait, hedge, hedge, wait}
 	)
-	longAgo, lease, result := now.Add(-roundTrip), []byte("lease"), new(outcome)
+	longAgo, lease, result := now.Add(-roundTrip), []byte("lease"), new(plan.Outcome)
 	for name, test := range map[string]struct {
-		progress
+		board.Progress
 		want steps
 	}{
-		"a prompt fetch":           {progress{state: fetching, since: longAgo + 1}, never},
-		"a slow fetch":             {progress{state: fetching, since: longAgo}, afterHalf},
-		"a slow lease":             {progress{state: leasing, since: longAgo}, afterHalf},
-		"a prompt store":           {progress{state: storing, since: now, result: result}, never},
-		"a slow store":             {progress{state: storing, since: longAgo, result: result}, steps{wait, takeLoaded, takeLoaded, takeLoaded}},
-		"a slow store of an error": {progress{state: storing, since: longAgo}, afterHalf},
-		"a queue":                  {progress{state: queued}, never},
-		"a slow load":              {progress{state: loading, keys: keys}, never},
-		"a larger batch":           {progress{state: loading, keys: keys + 1}, afterHalf},
-		"a live node or a write":   {progress{state: awaitingLease, keys: keys, lease: lease}, steps{wait, wait, hedgeShort, wait}},
-		"a live node's larger one": {progress{state: awaitingLease, keys: keys + 1, lease: lease}, afterHalf},
-		"a dead node":              {progress{state: awaitingLease, dead: true, lease: lease}, steps{hedge, hedge, hedge, wait}},
-		"a write with SourceLag":   {progress{state: awaitingLease}, never},
+		"a prompt fetch":           {board.Progress{State: board.Fetching, Since: longAgo + 1}, never},
+		"a slow fetch":             {board.Progress{State: board.Fetching, Since: longAgo}, afterHalf},
+		"a slow lease":             {board.Progress{State: board.Leasing, Since: longAgo}, afterHalf},
+		"a prompt store":           {board.Progress{State: board.Storing, Since: now, Result: result}, never},
+		"a slow store":             {board.Progress{State: board.Storing, Since: longAgo, Result: result}, steps{wait, takeLoaded, takeLoaded, takeLoaded}},
+		"a slow store of an error": {board.Progress{State: board.Storing, Since: longAgo}, afterHalf},
+		"a queue":                  {board.Progress{State: board.Queued}, never},
+		"a slow load":              {board.Progress{State: board.Loading, Keys: keys}, never},
+		"a larger batch":           {board.Progress{State: board.Loading, Keys: keys + 1}, afterHalf},
+		"a live node or a write":   {board.Progress{State: board.AwaitingLease, Keys: keys, Lease: lease}, steps{wait, wait, hedgeShort, wait}},
+		"a live node's larger one": {board.Progress{State: board.AwaitingLease, Keys: keys + 1, Lease: lease}, afterHalf},
+		"a dead node":              {board.Progress{State: board.AwaitingLease, Dead: true, Lease: lease}, steps{hedge, hedge, hedge, wait}},
+		"a write with SourceLag":   {board.Progress{State: board.AwaitingLease}, never},
 	} {
 		for i, reader := range readers {
 			reader.now, reader.roundTrip, reader.keys = now, roundTrip, keys
-			if got := decideHedge(test.progress, reader); got != test.want[i] {
+			if got := decideHedge(test.Progress, reader); got != test.want[i] {
 				t.Errorf("%s, reader %d: step %d, want %d", name, i, got, test.want[i])
 			}
 		}
@@ -54,7 +56,7 @@ func TestDecideHedge(t *testing.T) {
 func TestOverdueActionIsNoLateTimer(t *testing.T) {
 	t.Parallel()
 	began := localcache.Now()
-	w := waitState{schedule: schedule{hedge: began.Add(-time.Second)}}
+	w := waitState{schedule: plan.Schedule{Hedge: began.Add(-time.Second)}}
 	<-w.nextAction()
 	if w.timerDue < began {
 		t.Errorf("the timer counts as due %v before it was set", began.Sub(w.timerDue))

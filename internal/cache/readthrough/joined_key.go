@@ -4,6 +4,8 @@ import (
 	"context"
 	"unsafe"
 
+	"github.com/go-nearcache/nearcache/internal/cache/readopt"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -23,19 +25,19 @@ func (p *Pipeline) HashJoined(head []byte, tail string) localcache.Key {
 
 // Cached returns the record of the key head+tail if L1 holds a value within the read's bound. Otherwise it returns nil,
 // and the caller must read the key. Only that read counts as a miss. hash is the key's hash in L1.
-func (p *Pipeline) Cached(ctx context.Context, head, tail string, q Query) (found *Record, hash localcache.Key) {
+func (p *Pipeline) Cached(ctx context.Context, head, tail string, q readopt.Query) (found *entries.Record, hash localcache.Key) {
 	if head == "" {
 		hash = p.View.Key(tail)
 	} else {
 		hash = p.HashJoined([]byte(head), tail)
 	}
 	found, result := p.View.Get(hash, q.Began, q.NotBefore)
-	if !IsHit(found, result) {
+	if !entries.IsHit(found, result) {
 		p.Counts.LookedBefore.Add(1)
 		return nil, hash
 	}
 	if p.NeedsHooks(q, found) {
-		p.AfterHit(ctx, Lookup{head + tail, hash, found, result}, q)
+		p.AfterHit(ctx, entries.Lookup{Key: head + tail, Hash: hash, Found: found, Result: result}, q)
 	}
 	return found, hash
 }

@@ -6,6 +6,9 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/go-nearcache/nearcache/internal/cache/readopt"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
 	"github.com/go-nearcache/nearcache/internal/cache/refill"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -14,10 +17,10 @@ import (
 // Items yields the keys that L1 has stored, newest first. It implements refill.Cache.
 func (p *Pipeline) Items() iter.Seq[refill.Item] {
 	return func(yield func(refill.Item) bool) {
-		if p.Flags()&Untracked != 0 {
+		if p.Flags()&readopt.Untracked != 0 {
 			return
 		}
-		for name, added := range p.L1.names.Newest() {
+		for name, added := range p.L1.Names.Newest() {
 			if !yield(refill.Item{Cache: p, Name: name, Key: p.View.Key(name), Added: added}) {
 				return
 			}
@@ -30,22 +33,22 @@ func (p *Pipeline) Items() iter.Seq[refill.Item] {
 func (p *Pipeline) Refill(ctx context.Context, from *servers.Server, items []refill.Item) (done refill.Progress) {
 	batch := make([]keyRead, 0, len(items))
 	for _, item := range items {
-		if p.L1.needsName(item.Name, item.Added) {
-			batch = append(batch, keyRead{Lookup: Lookup{Key: item.Name, Hash: item.Key}})
+		if p.L1.NeedsName(item.Name, item.Added) {
+			batch = append(batch, keyRead{Lookup: entries.Lookup{Key: item.Name, Hash: item.Key}})
 		}
 	}
-	pl := p.newPlan(&refillStrategy)
-	pl.batch, pl.refill = true, from
+	pl := p.NewPlan(&store.RefillStrategy)
+	pl.Batch, pl.Refill = true, from
 	// With per-key tracking, the disconnect has also ended the tracking of the last good values' keys. So save the
 	// fetched values for fail-safe too, whose keys Redis tracks again.
-	pl.savesLastGood = p.FailSafe != nil && from.Capabilities().RegistersKeys
+	pl.SavesLastGood = p.FailSafe != nil && from.Capabilities().RegistersKeys
 	p.runBatch(ctx, &pl, trace.SpanContext{}, batch)
 	for _, k := range batch {
 		if k.flight == nil {
 			continue
 		}
 		done.Asked++
-		reply := k.flight.published.reply
+		reply := k.flight.Published.Reply
 		if reply == nil || reply.State == l2.Unavailable {
 			continue
 		}

@@ -5,6 +5,8 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/go-nearcache/nearcache/internal/cache/readopt"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 )
@@ -24,12 +26,12 @@ const (
 func (p *Pipeline) Reread(
 	ctx context.Context, keys []string, origin *reqctx.Request, mode RereadMode,
 ) (unstorable map[string]bool) {
-	q := p.Query(ctx, Options{Flags: Optional})
-	pl := p.planRead(ctx, q, OwnLoader{}, len(keys), len(keys) > 1)
-	takesLeases := pl.leasesMissing()
-	pl.origin, pl.ignoresLeases = origin, mode == FetchOnly
+	q := p.Query(ctx, readopt.Options{Flags: readopt.Optional})
+	pl := p.planRead(ctx, q, spec.OwnLoader{}, len(keys), len(keys) > 1)
+	takesLeases := pl.LeasesMissing()
+	pl.Origin, pl.IgnoresLeases = origin, mode == FetchOnly
 	if mode != LoadMissing {
-		pl.dropLoads()
+		pl.DropLoads()
 	}
 	batch := lists.Map(keys, func(key string) keyRead { return keyRead{Lookup: p.Look(key, q)} })
 	missing := p.recheckL1(ctx, &pl, q, batch)
@@ -55,9 +57,9 @@ func (k *keyRead) isReloadable() bool {
 	if k.flight == nil {
 		return k.answer.Err == nil && !k.answer.Stale
 	}
-	o := &k.flight.published
-	if o.reply == nil {
-		return o.reloadable
+	o := &k.flight.Published
+	if o.Reply == nil {
+		return o.Reloadable
 	}
-	return o.absent || o.err == nil && !o.expired
+	return o.Absent || o.Err == nil && !o.Expired
 }

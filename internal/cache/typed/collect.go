@@ -4,36 +4,38 @@ import (
 	"context"
 	"slices"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/readopt"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/lists"
 )
 
 // ReadByPosition reads a batch for nearcache.Keyed, which needs no map by text.
 func ReadByPosition(
-	ctx context.Context, core Core, keys []string, load readthrough.BatchLoader, o readthrough.Options,
+	ctx context.Context, core Core, keys []string, load spec.BatchLoader, o readopt.Options,
 ) (*ByPosition, error) {
-	found := &ByPosition{keys: keys, hits: make([]*readthrough.Record, len(keys))}
+	found := &ByPosition{keys: keys, hits: make([]*entries.Record, len(keys))}
 	return found, core.GetMany(ctx, keys, load, o, found)
 }
 
 // ByPosition collects the items of a batch. Hits arrive in the order of the keys, so they need no map.
 type ByPosition struct {
 	keys   []string
-	Count  int                   // of the items
-	hits   []*readthrough.Record // for each key, or nil
-	next   int                   // the position after the last hit
-	others map[string]Collected  // a miss arrives once, even if its key is repeated
+	Count  int                  // of the items
+	hits   []*entries.Record    // for each key, or nil
+	next   int                  // the position after the last hit
+	others map[string]Collected // a miss arrives once, even if its key is repeated
 }
 
 // Collected is an item as a readthrough.Collector gets it: the record of a hit, or else a value.
 type Collected struct {
-	Hit   *readthrough.Record
+	Hit   *entries.Record
 	Value erased.Value
 }
 
 // Collect implements readthrough.Collector.
-func (b *ByPosition) Collect(key string, hit *readthrough.Record, value erased.Value) {
+func (b *ByPosition) Collect(key string, hit *entries.Record, value erased.Value) {
 	b.Count++
 	if hit != nil {
 		if skipped := slices.Index(b.keys[b.next:], key); skipped >= 0 {

@@ -4,7 +4,10 @@ import (
 	"context"
 	"iter"
 
+	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
 )
@@ -24,10 +27,10 @@ type Core interface {
 
 	// Get returns L1's record after a hit, and the caller copies the value out of it. After a miss, the record is nil,
 	// and Get returns a value or an error.
-	Get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error)
-	GetItem(ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options) readthrough.Result
+	Get(ctx context.Context, key string, o readopt.Options) (*entries.Record, erased.Value, error)
+	GetItem(ctx context.Context, key string, load spec.KeyLoader, o readopt.Options) readthrough.Result
 	GetMany(
-		ctx context.Context, keys []string, load readthrough.BatchLoader, o readthrough.Options,
+		ctx context.Context, keys []string, load spec.BatchLoader, o readopt.Options,
 		items readthrough.Collector,
 	) error
 	Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error

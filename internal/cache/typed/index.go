@@ -7,7 +7,10 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
 )
@@ -26,8 +29,8 @@ type index struct {
 
 // An IndexCore is the Core of a nearcache.Index.
 type IndexCore interface {
-	First(ctx context.Context, secondKey string, o readthrough.Options) Lead
-	Next(ctx context.Context, secondKey string, o readthrough.Options, unconfirmed Lead) Lead
+	First(ctx context.Context, secondKey string, o readopt.Options) Lead
+	Next(ctx context.Context, secondKey string, o readopt.Options, unconfirmed Lead) Lead
 	ForReader(error) error
 	Close(context.Context) error
 }
@@ -76,7 +79,7 @@ func itemsOf(core Core) *Cache {
 }
 
 // loader returns the loader of hints. unconfirmed is the key of an item that has just failed the check, or "".
-func (x *index) loader(unconfirmed string) readthrough.KeyLoader {
+func (x *index) loader(unconfirmed string) spec.KeyLoader {
 	return LoaderOf(func(ctx context.Context, secondKey string) (hint, error) {
 		key, err := x.find(ctx, secondKey)
 		return hint{Key: key, Unlisted: key == unconfirmed}, err
@@ -84,25 +87,25 @@ func (x *index) loader(unconfirmed string) readthrough.KeyLoader {
 }
 
 // First takes a hint of any age from L1, because the item must confirm it anyway. That saves reading the clock.
-func (x *index) First(ctx context.Context, secondKey string, o readthrough.Options) Lead {
+func (x *index) First(ctx context.Context, secondKey string, o readopt.Options) Lead {
 	p := x.Reads
 	hash := p.View.Key(secondKey)
 	found, result := p.View.Get(hash, 0, 0)
-	if readthrough.IsHit(found, result) {
+	if entries.IsHit(found, result) {
 		return Lead{hint: *erased.After[hint](found)}
 	}
-	lookup := readthrough.Lookup{Key: secondKey, Hash: hash, Found: found, Result: result}
+	lookup := entries.Lookup{Key: secondKey, Hash: hash, Found: found, Result: result}
 	return leadOf(p.Get(ctx, lookup, p.Query(ctx, o), nil))
 }
 
-func (x *index) Next(ctx context.Context, secondKey string, o readthrough.Options, old Lead) Lead {
+func (x *index) Next(ctx context.Context, secondKey string, o readopt.Options, old Lead) Lead {
 	mayDrop := old.Err == nil && !old.renewed && x.Reads.Query(ctx, o).Stores()
 	if mayDrop && !old.Unlisted && x.drop(ctx, secondKey) {
 		lead := leadOf(x.GetItem(ctx, secondKey, x.loader(old.Key), o))
 		lead.renewed = true
 		return lead
 	}
-	o.Flags |= readthrough.BypassL1 | readthrough.BypassRedis
+	o.Flags |= readopt.BypassL1 | readopt.BypassRedis
 	lead := leadOf(x.GetItem(ctx, secondKey, nil, o))
 	lead.Final = true
 	if mayDrop && old.Unlisted && lead.Key != old.Key && errs.Failure(lead.Err) == nil {

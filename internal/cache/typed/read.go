@@ -4,13 +4,16 @@ import (
 	"context"
 
 	"github.com/go-nearcache/nearcache/internal/cache/deferral"
+	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // Get is the hit path. It must not allocate or block: measure changes with "make bench".
-func (c *Cache) Get(ctx context.Context, key string, o readthrough.Options) (*readthrough.Record, erased.Value, error) {
+func (c *Cache) Get(ctx context.Context, key string, o readopt.Options) (*entries.Record, erased.Value, error) {
 	p := c.Reads
 	hash, now := p.View.Key(key), localcache.Now()
 	if deferral.Any() && deferral.SlotOfKey(hash).Marked() && c.isChanged(deferral.Of(ctx), key) {
@@ -22,19 +25,19 @@ func (c *Cache) Get(ctx context.Context, key string, o readthrough.Options) (*re
 		q = p.QueryAt(ctx, o, now)
 	}
 	found, result := p.View.Get(hash, q.Began, q.NotBefore)
-	if readthrough.IsHit(found, result) {
+	if entries.IsHit(found, result) {
 		if p.NeedsHooks(q, found) {
-			p.AfterHit(ctx, readthrough.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q)
+			p.AfterHit(ctx, entries.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q)
 		}
 		return found, erased.Value{}, nil
 	}
-	answer := p.Get(ctx, readthrough.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q, nil)
+	answer := p.Get(ctx, entries.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q, nil)
 	return nil, answer.Value, answer.Err
 }
 
 // GetItem reads one item. load is the loader of GetFunc, or nil.
 func (c *Cache) GetItem(
-	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
+	ctx context.Context, key string, load spec.KeyLoader, o readopt.Options,
 ) readthrough.Result {
 	if load != nil && o.MayLoad() {
 		c.entry.LoaderInfo.NoteGetFunc()
@@ -46,15 +49,15 @@ func (c *Cache) GetItem(
 	}
 	q := p.Query(ctx, o)
 	found, result := p.View.Get(hash, q.Began, q.NotBefore)
-	if readthrough.IsHit(found, result) && !p.NeedsHooks(q, found) { // Pipeline.Get would add a third to this hit
+	if entries.IsHit(found, result) && !p.NeedsHooks(q, found) { // Pipeline.Get would add a third to this hit
 		return readthrough.Result{Value: p.Values.Of(found), Source: readthrough.FromL1}
 	}
-	return p.Get(ctx, readthrough.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q, load)
+	return p.Get(ctx, entries.Lookup{Key: key, Hash: hash, Found: found, Result: result}, q, load)
 }
 
 // GetMany reads a batch. load is the loader of GetManyFunc, or nil.
 func (c *Cache) GetMany(
-	ctx context.Context, keys []string, load readthrough.BatchLoader, o readthrough.Options,
+	ctx context.Context, keys []string, load spec.BatchLoader, o readopt.Options,
 	items readthrough.Collector,
 ) error {
 	if load != nil && o.MayLoad() {
@@ -87,12 +90,12 @@ func (c *Cache) joinFailures(failures []readthrough.Failure, unlisted int) error
 }
 
 // Bypass returns the tiers that reads skip: see nearcache.Bypass.
-func (c *Cache) Bypass() (flags uint8) { return uint8(c.Reads.Flags() & readthrough.Bypass) }
+func (c *Cache) Bypass() (flags uint8) { return uint8(c.Reads.Flags() & readopt.Bypass) }
 
 // SetBypass sets the tiers that reads skip.
 func (c *Cache) SetBypass(flags uint8) {
-	c.Reads.Replace(readthrough.Bypass, readthrough.Flags(flags))
-	if readthrough.Flags(flags)&readthrough.BypassL1 != 0 {
+	c.Reads.Replace(readopt.Bypass, readopt.Flags(flags))
+	if readopt.Flags(flags)&readopt.BypassL1 != 0 {
 		c.client.Node.Inputs.Bypass(c.Reads.Keys.Prefix)
 	}
 }

@@ -7,7 +7,11 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/deferral"
 	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/diag"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
 	"github.com/go-nearcache/nearcache/internal/cache/tags"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/errs"
@@ -16,15 +20,15 @@ import (
 
 // Get reads an item. It returns L1's record after a hit: see Core.
 func (t *Tagged) Get(
-	ctx context.Context, key string, o readthrough.Options,
-) (*readthrough.Record, erased.Value, error) {
+	ctx context.Context, key string, o readopt.Options,
+) (*entries.Record, erased.Value, error) {
 	hit, answer := t.read(ctx, key, nil, o)
 	return hit, answer.Value, answer.Err
 }
 
 // GetItem reads an item. load is the loader of GetFunc, or nil.
 func (t *Tagged) GetItem(
-	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
+	ctx context.Context, key string, load spec.KeyLoader, o readopt.Options,
 ) readthrough.Result {
 	// Record that the cache has a loader, for Health.Serving. Do it first, because read returns early if the tags
 	// cannot be read.
@@ -47,8 +51,8 @@ func (t *Tagged) GetItem(
 //     the older copy.
 //  4. If a generation was stale, so is the answer.
 func (t *Tagged) read(
-	ctx context.Context, key string, load readthrough.KeyLoader, o readthrough.Options,
-) (hit *readthrough.Record, answer readthrough.Result) {
+	ctx context.Context, key string, load spec.KeyLoader, o readopt.Options,
+) (hit *entries.Record, answer readthrough.Result) {
 	p, reader := t.items.Reads, t.reader(o, load != nil)
 	var place tags.Place
 	if err := t.index.LocateItem(ctx, key, reader, &place); err != nil {
@@ -59,7 +63,7 @@ func (t *Tagged) read(
 		return nil, readthrough.Result{Err: err}
 	}
 	if place.KnownMiss {
-		reader.Options.Flags |= readthrough.KnownMiss
+		reader.Options.Flags |= readopt.KnownMiss
 	}
 	hash := p.HashJoined(place.Head[:], key)
 	q, isDefault := p.DefaultQuery(reader.Options, place.At)
@@ -67,13 +71,13 @@ func (t *Tagged) read(
 		q = p.QueryAt(ctx, reader.Options, place.At)
 	}
 	found, result := p.View.Get(hash, q.Began, q.NotBefore)
-	if readthrough.IsHit(found, result) && !p.NeedsHooks(q, found) {
+	if entries.IsHit(found, result) && !p.NeedsHooks(q, found) {
 		hit = found
 		if t.index.InOutage() {
 			t.index.OutdateOtherCopy(place.Location(key))
 		}
 	} else {
-		l := readthrough.Lookup{Key: place.Location(key), Hash: hash, Found: found, Result: result}
+		l := entries.Lookup{Key: place.Location(key), Hash: hash, Found: found, Result: result}
 		answer = p.Get(ctx, l, q, load)
 		if q.Stores() && errs.Failure(answer.Err) == nil {
 			t.index.OutdateOtherCopy(l.Key)
@@ -90,13 +94,13 @@ func (t *Tagged) read(
 // reader returns the options with which the index reads the tags of an item. It copies the cache's BypassRedis into the
 // options, so that the bypass lasts for the whole read. Otherwise a read could skip its item's pending deletion during
 // the bypass, and then fetch the deleted value after the bypass has ended.
-func (t *Tagged) reader(o readthrough.Options, hasLoader bool) tags.Reader {
-	o.Flags |= t.items.Reads.Flags() & readthrough.BypassRedis
+func (t *Tagged) reader(o readopt.Options, hasLoader bool) tags.Reader {
+	o.Flags |= t.items.Reads.Flags() & readopt.BypassRedis
 	return tags.Reader{Options: o, Loads: hasLoader || t.items.Reads.Reloads() || !o.MayLoad(), StopsAtChanged: true}
 }
 
 // noteUnlocated records, for Health.Serving, a read that has failed before it reached the item.
-func (t *Tagged) noteUnlocated(o readthrough.Options) {
+func (t *Tagged) noteUnlocated(o readopt.Options) {
 	if o.MayLoad() {
 		t.items.entry.LoaderInfo.NoteRead()
 	}
@@ -106,13 +110,13 @@ func (t *Tagged) noteUnlocated(o readthrough.Options) {
 // turns off the warning of InvalidateTags.
 func (t *Tagged) noteTagMiss(name string, _ error) {
 	if keycodec.LooksLikePattern(name) && !tags.IsBuiltIn(name) {
-		t.items.Reads.Excuse(readthrough.PatternTag)
+		t.items.Reads.Excuse(diag.PatternTag)
 	}
 }
 
 // GetMany locates a batch of items, and reads those that it could locate. load is the loader of GetManyFunc, or nil.
 func (t *Tagged) GetMany(
-	ctx context.Context, keys []string, load readthrough.BatchLoader, o readthrough.Options,
+	ctx context.Context, keys []string, load spec.BatchLoader, o readopt.Options,
 	items readthrough.Collector,
 ) error {
 	if load != nil && o.MayLoad() {
@@ -128,7 +132,7 @@ func (t *Tagged) GetMany(
 	reader := t.reader(o, load != nil)
 	locations, failures, knownMiss := t.index.LocateMany(ctx, keys, reader)
 	if knownMiss {
-		reader.Options.Flags |= readthrough.KnownMiss
+		reader.Options.Flags |= readopt.KnownMiss
 	}
 	located := locations[:0]
 	var unlocated []readthrough.Failure
@@ -164,7 +168,7 @@ func (t *Tagged) outdateOtherCopies(locations []string, failures []readthrough.F
 // byUserKey collects items under the user's keys instead of their locations.
 type byUserKey struct{ items readthrough.Collector }
 
-func (b byUserKey) Collect(location string, hit *readthrough.Record, value erased.Value) {
+func (b byUserKey) Collect(location string, hit *entries.Record, value erased.Value) {
 	b.items.Collect(tags.KeyOf(location), hit, value)
 }
 
@@ -172,8 +176,8 @@ func (b byUserKey) Collect(location string, hit *readthrough.Record, value erase
 func (t *Tagged) Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
 	var failed error
 	err := t.items.Warm(ctx, func(yield func(string) bool) {
-		for batch := range lists.Batches(keys, readthrough.MaxBatch) {
-			reader := tags.Reader{Options: readthrough.Options{Flags: readthrough.Warming}}
+		for batch := range lists.Batches(keys, spec.MaxBatch) {
+			reader := tags.Reader{Options: readopt.Options{Flags: readopt.Warming}}
 			locations, failures, _ := t.index.LocateMany(ctx, batch, reader)
 			for i, location := range locations {
 				if failed = failures[i]; failed != nil || !yield(location) {
@@ -187,7 +191,7 @@ func (t *Tagged) Warm(ctx context.Context, keys iter.Seq[string], options BulkOp
 
 // Locate returns an item's location in the cache of the items, for Explain. It stores nothing.
 func (t *Tagged) Locate(ctx context.Context, key string) (items *Cache, location string, err error) {
-	reader := tags.Reader{Options: readthrough.Options{Flags: readthrough.NoStore}}
+	reader := tags.Reader{Options: readopt.Options{Flags: readopt.NoStore}}
 	location, err = t.index.Locate(ctx, key, reader)
 	return &t.items, location, err
 }

@@ -4,7 +4,10 @@ import (
 	"context"
 	"reflect"
 
+	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
 	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
 	"github.com/go-nearcache/nearcache/internal/erased"
@@ -21,7 +24,7 @@ type Values struct {
 
 	IsDefaultCodec bool // see UseJSON
 
-	records    readthrough.ValueType
+	records    entries.ValueType
 	unwrapJSON valuecodec.Unwrap // nil unless the codec is JSON: by default, explicit or compressed
 }
 
@@ -30,7 +33,7 @@ func ValuesOf[V any](encode func(V) ([]byte, error), decode func([]byte) (V, err
 	values := Values{
 		Type:       reflect.TypeFor[V](),
 		Decode:     erased.Decoder(decode),
-		records:    readthrough.ValueTypeOf(clone),
+		records:    entries.ValueTypeOf(clone),
 		unwrapJSON: valuecodec.UnwrapOf(encode, decode),
 	}
 	if encode != nil {
@@ -51,12 +54,12 @@ func ForReader[V any](value erased.Value, err error, clone *func(V) V) (none V, 
 	if err != nil {
 		return none, err
 	}
-	return readthrough.CopyForReader(erased.As[V](value), clone), nil
+	return entries.CopyForReader(erased.As[V](value), clone), nil
 }
 
 // ManyForReader reads a batch, and returns the reader's copies of the values.
 func ManyForReader[V any](
-	ctx context.Context, core Core, keys []string, load readthrough.BatchLoader, o readthrough.Options,
+	ctx context.Context, core Core, keys []string, load spec.BatchLoader, o readopt.Options,
 	clone *func(V) V,
 ) (map[string]V, error) {
 	items := make(readthrough.Items[V], len(keys))
@@ -81,7 +84,7 @@ func CloneOf[V any](clone func(V) V) *func(V) V {
 type loadFunc[V any] func(ctx context.Context, key string) (V, error)
 
 // LoaderOf converts a loader to an interface without allocating. A nil function gives a nil interface.
-func LoaderOf[V any](load loadFunc[V]) readthrough.KeyLoader {
+func LoaderOf[V any](load loadFunc[V]) spec.KeyLoader {
 	if load == nil {
 		return nil
 	}
@@ -97,7 +100,7 @@ func (load loadFunc[V]) Load(ctx context.Context, key string) (erased.Value, err
 type loadManyFunc[V any] func(ctx context.Context, keys []string) (map[string]V, error)
 
 // BatchLoaderOf is LoaderOf for batches.
-func BatchLoaderOf[V any](load loadManyFunc[V]) readthrough.BatchLoader {
+func BatchLoaderOf[V any](load loadManyFunc[V]) spec.BatchLoader {
 	if load == nil {
 		return nil
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
@@ -178,7 +178,7 @@ func TestDetachedLookupOfAReadersValueIsLogged(t *testing.T) {
 					read := func() {
 						ctx, end := frameworks[f](t, "a")
 						defer end()
-						ctx = extension.WithOptions(traced(withLogger(ctx), 1), readthrough.Options{})
+						ctx = extension.WithOptions(traced(withLogger(ctx), 1), readopt.Options{})
 						Check(t, errorOf(cache.Get(ctx, "a")))
 					}
 					for range 2 {

@@ -1,0 +1,24 @@
+package entries
+
+import (
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// MayServe reports whether there is a last good value, and the node is sure enough that its item was not deleted.
+func (c *Cache) MayServe(key string, last spec.LastGood, asked localcache.Instant, asksRedis bool) bool {
+	switch {
+	case last.Value.Empty():
+		return false
+	case c.IsProven(last, asked):
+		return true
+	case last.NeedsProof:
+		return false
+	}
+	// A read with BypassRedis cannot check for missed deletions, so it gets no value that needs the check.
+	return asksRedis || !c.Pushes.MustCheck(c.Keys.Prefix, key, localcache.Now().Add(-last.Age))
+}
+
+func (c *Cache) IsProven(last spec.LastGood, asked localcache.Instant) bool {
+	return last.ProvenUntil >= asked.Add(-c.MaxStaleness)
+}

@@ -1,0 +1,25 @@
+package store
+
+import (
+	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+)
+
+// SaveLoadedLastGood tells fail-safe about the result of a load. It may run twice: before readers can take the
+// result early, and again once it is known whether Redis has stored the result.
+func (st *Storer) SaveLoadedLastGood(a *Attempt) {
+	if a.encoded.ok && a.ttlLimit.Forbids() || a.Outcome.Failure.Kind == plan.NoRows {
+		// The last good value is outdated, and nothing may replace it. So drop it, as after a not-found result.
+		st.fetcher.SaveLastGood(a.Fetch, plan.Outcome{Absent: true}, expiry.Entry{}, &l2.Reply{}, true)
+		return
+	}
+	// Fail-safe must not learn of a failed hedged load, or of a failure that another request's context has caused.
+	// FailSafe.RetryAfter would pass that failure on to loads that could succeed.
+	o := &a.Outcome
+	unrelatedFailure := errs.Failure(o.Err) != nil && (st.plan.Rules.ExtraLoad || o.Failure.Foreign.Is() && !o.Doubtful())
+	if o.Stale == nil && !unrelatedFailure && (a.encoded.ok || o.Err != nil || !st.NoRedis) {
+		st.fetcher.SaveLastGood(a.Fetch, a.Outcome, a.encoded.entry, &l2.Reply{TTL: l2.NoExpiry, Fetched: a.began}, true)
+	}
+}

@@ -1,0 +1,197 @@
+package write
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
+	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/reqctx"
+	"github.com/go-nearcache/nearcache/localcache"
+)
+
+// An UpdateReader makes the reads of Update.
+type UpdateReader struct{ p *readthrough.Pipeline }
+
+// NewUpdateReader returns the UpdateReader of a cache.
+func NewUpdateReader(reads *readthrough.Pipeline) UpdateReader { return UpdateReader{reads} }
+
+// ForUpdate is the read of an Update. It waits until no load or write of the key is running, and returns the item's
+// current value and what its Redis key holds. If the value had to be loaded, the key holds a lease from before that
+// load, which the caller must replace or release. With NoMarkers there is no such lease. A value that this cache cannot
+// decode is an error, unless the loader supplies the current value.
+func (u UpdateReader) ForUpdate(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error) {
+	pl := u.planUpdate()
+	pl.SeesPrevious = true
+	return u.current(key, u.runForWriter(ctx, pl, key))
+}
+
+func (u UpdateReader) planUpdate() readthrough.Plan {
+	if u.p.NoMarkers {
+		return u.p.NewPlan(&store.NoMarkersUpdateStrategy)
+	}
+	return u.p.NewPlan(&store.UpdateStrategy)
+}
+
+// runForWriter reads one key for an Update, with the cache's loader and the caller's context values.
+func (u UpdateReader) runForWriter(ctx context.Context, pl readthrough.Plan, key string) plan.Outcome {
+	pl.Load, pl.LoadMany = u.p.Loaders(spec.OwnLoader{}, false)
+	pl.Call, pl.Priority = readthrough.OuterLoadOf(ctx)
+	loadcall.InputsOf(ctx).Refuse("", "Compute has called Update")
+	return u.p.OutcomeOf(ctx, pl, key)
+}
+
+// current converts the outcome of an Update's read to the results of ForUpdate.
+func (u UpdateReader) current(key string, o plan.Outcome) (value erased.Value, exists bool, held l2.Reply, err error) {
+	switch {
+	case o.Reply == nil || o.Reply.State == l2.Unavailable || errs.Failure(o.Err) != nil:
+		return value, false, held, o.Err
+	case o.Reply.State == l2.Held && errors.Is(o.Err, valuecodec.ErrOtherVersion):
+		return value, false, held, fmt.Errorf("nearcache: cache %q: update: Redis holds %.100q only in another Config.Version, and there is no loader: call Set or Delete first",
+			u.p.Keys.Cache, u.p.Keys.User(key))
+	}
+	return o.Value, o.Err == nil, *o.Reply, nil
+}
+
+// maxLagWaits limits how often an update waits for the database to catch up, while other writers keep changing the
+// item.
+const maxLagWaits = 16
+
+// ForStore is ForUpdate for a value that Config.Store will write to the database. That value must not be outdated, and
+// must not lack fields that the codec drops. So ForStore returns the loader's own value, not a decoded copy.
+//
+// The loader may not see the last write yet, because of SourceLag or an open transaction. ForStore then waits, because
+// the value in Redis lacks what the database generates. It takes only a scalar from Redis, or a complete value that may
+// be uncommitted. stores has the context keys that Config.Store reads.
+//
+// changed means that the caller's scope has changed the item. The value in Redis may then precede a statement, or come
+// from an attempt that was rolled back. So a loader that uses the caller's transaction always decides.
+//
+// ownsWrite means that Store or Remove has written the item in the caller's transaction, which counts as a change too.
+// A loader on the pool would never see that write, so ForStore fails instead of waiting for it.
+func (u UpdateReader) ForStore(
+	ctx context.Context, key string, stores *reqctx.Keys, changed, ownsWrite bool,
+) (value erased.Value, exists bool, held l2.Reply, err error) {
+	if !u.p.Loads() {
+		return u.forStoreWithoutLoader(ctx, key)
+	}
+	underMarker, fromSource := u.planUpdate(), u.p.NewPlan(&store.NoStoreStrategy)
+	underMarker.Raw, fromSource.Raw, fromSource.AsksRedis = true, true, false
+	commits := background.Backoff{Min: 5 * time.Millisecond, Max: u.p.LeaseTTL() / 4}
+	changed = changed || ownsWrite
+	for range maxLagWaits {
+		began := localcache.Now()
+		first := u.runForWriter(ctx, underMarker, key)
+		value, exists, held, err = u.current(key, first)
+		if err != nil {
+			return value, false, held, err
+		}
+		loaded, caughtUp := held.State == l2.Leased, u.caughtUpAt(ctx, key)
+		lags, uncommitted := began < caughtUp, u.holdsUncommitted(ctx, held, stores)
+		switch {
+		case loaded && (changed && first.InTx || !lags && !ownsWrite):
+			return value, exists, held, nil
+		case loaded:
+			u.p.Node.Remote.Leases.Release(ctx, u.p.Keys.Full(key), string(held.Data), held.Over)
+		case !lags, changed && u.p.Contexts.MayUseConnection(ctx):
+			o := u.runForWriter(ctx, fromSource, key) // no lease, so readers still get the cached value
+			if changed && o.InTx {
+				return o.Value, o.Err == nil, held, errs.Failure(o.Err)
+			}
+			if lags { // the loader has not used the transaction after all
+				break
+			}
+			mayDiffer := ownsWrite && u.p.Codec.Damage(value, held.Data) != ""
+			awaitsCommit := errs.Failure(o.Err) == nil && uncommitted &&
+				(o.Absent || mayDiffer || !u.p.Codec.Equal(value, o.Value))
+			if !awaitsCommit {
+				return o.Value, o.Err == nil, held, errs.Failure(o.Err)
+			}
+			caughtUp = localcache.Now().Add(commits.Next())
+		}
+		takesUncommitted := uncommitted && (changed || !lags) && u.p.Codec.HoldsAll(held.Data)
+		if !loaded && (takesUncommitted || u.p.Codec.HoldsScalar(held.Data)) {
+			return value, exists, held, nil
+		}
+		if ownsWrite && !lags {
+			return value, false, held, u.refuseBlindLoader()
+		}
+		if err := u.awaitSource(ctx, caughtUp); err != nil {
+			return value, false, held, err
+		}
+	}
+	return value, false, held, fmt.Errorf("cache %q: update: the loader does not catch up with the item's writes: %w",
+		u.p.Keys.Cache, errs.ErrConflict)
+}
+
+func (u UpdateReader) refuseBlindLoader() error {
+	return fmt.Errorf("nearcache: cache %q: update: %w: the transaction has already changed the item, "+
+		"and the loader cannot see that: let the loader take the transaction from its context, "+
+		"or change the row with a statement and call Invalidate", u.p.Keys.Cache, errors.ErrUnsupported)
+}
+
+// holdsUncommitted reports whether the value in Redis may come from an open transaction, which the loader cannot see
+// yet. Such a value has at most the TTL of a lease. This caller must have a transaction too, which shows that the
+// program writes in transactions.
+func (u UpdateReader) holdsUncommitted(ctx context.Context, held l2.Reply, stores *reqctx.Keys) bool {
+	brief := held.State == l2.Held && held.TTL > 0 && held.TTL <= u.p.LeaseTTL()
+	return brief && (stores.MayUseConnection(ctx) || u.p.Contexts.MayUseConnection(ctx))
+}
+
+// forStoreWithoutLoader is ForStore for a cache without a loader, which must use the value from Redis. It returns an
+// error if the codec is known to drop a part of that value, because Config.Store would erase that part in the database.
+func (u UpdateReader) forStoreWithoutLoader(
+	ctx context.Context, key string,
+) (value erased.Value, exists bool, held l2.Reply, err error) {
+	value, exists, held, err = u.ForUpdate(ctx, key)
+	if !exists {
+		return value, false, held, err
+	}
+	if part := u.p.Codec.Damage(value, held.Data); part != "" {
+		err = fmt.Errorf("%w: cache %q: update: the codec loses %s, so Config.Store could erase it: "+
+			"set Config.Load, or a Config.Codec that keeps it", errs.ErrInvalidValue, u.p.Keys.Cache, part)
+	}
+	return value, true, held, err
+}
+
+// caughtUpAt returns when SourceLag ends for the item's last write. A load that begins later sees that write.
+func (u UpdateReader) caughtUpAt(ctx context.Context, key string) localcache.Instant {
+	if u.p.SourceLag == 0 {
+		return math.MinInt64
+	}
+	end, err := u.p.Node.Remote.Tombstones.LagEnd(ctx, u.p.Keys.Full(key), u.p.LeaseTTL())
+	if err != nil {
+		return localcache.Now().Add(u.p.SourceLag)
+	}
+	return max(end, u.p.L1.Lag.EndOfAll())
+}
+
+// awaitSource waits until caughtUp, when the loader should see the item's last write. It fails at once if the caller's
+// deadline comes first.
+func (u UpdateReader) awaitSource(ctx context.Context, caughtUp localcache.Instant) error {
+	caughtUp = caughtUp.Add(2 * time.Millisecond) // a margin, because Redis rounds the TTL of the write's tombstone
+	if deadline, ok := ctx.Deadline(); ok && localcache.At(deadline) < caughtUp {
+		return fmt.Errorf("nearcache: cache %q: update: the last write is uncommitted or within Config.SourceLag, "+
+			"so try again in %v, or change the row in a database transaction and call Invalidate: %w",
+			u.p.Keys.Cache, caughtUp.Sub(localcache.Now()).Round(time.Millisecond), context.DeadlineExceeded)
+	}
+	for now := localcache.Now(); now < caughtUp; now = localcache.Now() {
+		step := min(caughtUp.Sub(now), u.p.RemoteTimeout/4) // short steps, because Close waits for this call
+		if err := cmp.Or(background.Pause(ctx, step), u.p.Lifetime.Err()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
