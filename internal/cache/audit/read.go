@@ -46,7 +46,9 @@ func stillServed(p *readthrough.Pipeline, hit readthrough.Hit) (age time.Duratio
 
 // servedAfterFence is stillServed after L1 has applied all earlier writes of the key's server. It reports false if that
 // fence fails. A client without a staleness bound has no fence, and skips it.
-func servedAfterFence(ctx context.Context, p *readthrough.Pipeline, hit readthrough.Hit) (age time.Duration, serves bool) {
+func servedAfterFence(
+	ctx context.Context, p *readthrough.Pipeline, hit readthrough.Hit,
+) (age time.Duration, serves bool) {
 	if !p.Unbounded() && p.Owner(hit.Key).FenceForRead(ctx) != nil {
 		return 0, false
 	}

@@ -161,6 +161,7 @@ func (q Query) AsksRedis() bool { return q.flags&BypassRedis == 0 }
 // Stores reports whether the read may store anything, in Redis or in L1.
 func (q Query) Stores() bool { return q.flags&Storeless == 0 }
 
+// Uncached returns the options for a read that skips L1 and Redis.
 func (o Options) Uncached() Options {
 	o.Flags |= BypassL1 | BypassRedis
 	return o

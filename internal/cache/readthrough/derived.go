@@ -82,7 +82,8 @@ func (p *Pipeline) recordMiss(set *deps.Set, full string, k *keyRead) {
 		set.Confirm(full, f.From.Shard.Epoch(), deadline)
 	case f.Published.Err == nil || f.Published.Absent:
 		set.Refuse(full, notStored)
-	case reply != nil && reply.State == l2.Missing && k.flight.Token.Of(reply.Shard) && f.MaxTTL > 0 && p.Owner(k.Key).Pushes():
+	case reply != nil && reply.State == l2.Missing && f.Token.Of(reply.Shard) &&
+		f.MaxTTL > 0 && p.Owner(k.Key).Pushes():
 		// The key is missing, and Redis will push its creation. So the derived value may be cached even without
 		// Config.NegativeTTL. That does not hold on a bus, where a node does not announce the values that it loads.
 		set.Confirm(full, reply.Shard.Epoch(), reply.Fetched.Add(p.Expiry.Local(expiry.Entry{})))

@@ -21,7 +21,9 @@ func (r *read) mayHedgeShort(now localcache.Instant) bool {
 }
 
 // takeShortHedge takes the right to make a short hedge beside the lease that a key's flight waits for, if one is due.
-func (r *read) takeShortHedge(key localcache.Key, p board.Progress, now localcache.Instant) (_ board.ShortHedge, taken bool) {
+func (r *read) takeShortHedge(
+	key localcache.Key, p board.Progress, now localcache.Instant,
+) (_ board.ShortHedge, taken bool) {
 	timeout := max(r.plan.Schedule.Deadline.Sub(r.plan.Began), loadcall.MinPatience)
 	h := board.ShortHedge{Limit: timeout / 2, Lease: r.p.board.LateLeases.Of(key, p, r.p.LeaseTTL())}
 	if l2.IsWriteMarker(p.Lease) {

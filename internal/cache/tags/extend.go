@@ -17,9 +17,11 @@ import (
 // An Extender refreshes the cache of tag generations, which has no loader.
 type Extender struct{ Reads *readthrough.Pipeline }
 
-// Extend restarts the TTLs that are about to end, as refresh.Ahead.Refresh.
-// For a key that it has not extended, it normally returns a pause of an hour.
-func (e Extender) Extend(ctx context.Context, _ *reqctx.Request, keys []string, _ spec.OwnLoader) (pauses []time.Duration) {
+// Extend restarts the TTLs that are about to end. It takes the place of refresh.Reloader.Refresh. For a key that it has
+// not extended, it normally returns a pause of an hour.
+func (e Extender) Extend(
+	ctx context.Context, _ *reqctx.Request, keys []string, _ spec.OwnLoader,
+) (pauses []time.Duration) {
 	p := e.Reads
 	if p.Lifetime.Err() != nil {
 		return make([]time.Duration, len(keys))

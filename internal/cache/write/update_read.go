@@ -32,7 +32,9 @@ func NewUpdateReader(reads *readthrough.Pipeline) UpdateReader { return UpdateRe
 // current value and what its Redis key holds. If the value had to be loaded, the key holds a lease from before that
 // load, which the caller must replace or release. With NoMarkers there is no such lease. A value that this cache cannot
 // decode is an error, unless the loader supplies the current value.
-func (u UpdateReader) ForUpdate(ctx context.Context, key string) (value erased.Value, exists bool, held l2.Reply, err error) {
+func (u UpdateReader) ForUpdate(
+	ctx context.Context, key string,
+) (value erased.Value, exists bool, held l2.Reply, err error) {
 	pl := u.planUpdate()
 	pl.SeesPrevious = true
 	return u.current(key, u.runForWriter(ctx, pl, key))
@@ -59,7 +61,8 @@ func (u UpdateReader) current(key string, o plan.Outcome) (value erased.Value, e
 	case o.Reply == nil || o.Reply.State == l2.Unavailable || errs.Failure(o.Err) != nil:
 		return value, false, held, o.Err
 	case o.Reply.State == l2.Held && errors.Is(o.Err, valuecodec.ErrOtherVersion):
-		return value, false, held, fmt.Errorf("nearcache: cache %q: update: Redis holds %.100q only in another Config.Version, and there is no loader: call Set or Delete first",
+		return value, false, held, fmt.Errorf("nearcache: cache %q: update: Redis holds %.100q "+
+			"only in another Config.Version, and there is no loader: call Set or Delete first",
 			u.p.Keys.Cache, u.p.Keys.User(key))
 	}
 	return o.Value, o.Err == nil, *o.Reply, nil

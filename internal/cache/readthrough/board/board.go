@@ -18,7 +18,7 @@ type Board struct {
 	Clock atomic.Uint64
 
 	Waiters    inflight.Waiters // the flights that wait for a lease, and the stores that wait for their own push
-	Refreshing inflight.Waiters // running refreshes, which WakeAll must not discard: see refreshLock.replaceOld
+	Refreshing inflight.Waiters // running refreshes, which WakeAll must not discard
 	LateLeases LateLeases
 	ItemSize   send.ItemSize // estimates the size of a value in Redis, to size batches
 }

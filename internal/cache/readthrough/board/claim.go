@@ -34,8 +34,10 @@ type SharedResult struct {
 	Call   *inflight.Flight // identifies the loader call, by its first flight
 }
 
+// Expired reports whether the value's TTL has ended.
 func (r *SharedResult) Expired() bool { return r.Expires != 0 && localcache.Now() >= r.Expires }
 
+// A Claim is the right to load a key in this process.
 type Claim = inflight.Load[SharedResult]
 
 // ResultIfEnded returns the result of a load, or nil if the load is nil or still runs.

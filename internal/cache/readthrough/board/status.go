@@ -13,6 +13,7 @@ import (
 // A State says what a flight is doing. docs/design/architecture.md draws the transitions.
 type State uint8
 
+// These are the states.
 const (
 	Fetching      State = iota
 	Queued              // waits for a worker of its read, or for a slot of MaxConcurrentLoads
@@ -29,18 +30,18 @@ type Progress struct {
 	State State
 	Since localcache.Instant
 
-	Lingers bool // queued: the flight waits for other keys of its batch; see batch_linger.go
+	Lingers bool // Queued: the flight waits for other keys of its batch; see flight/batch_linger.go
 
-	Keys       int                // loading, AwaitingLease: the number of keys in the loader call, or 0 for a write
+	Keys       int                // Loading, AwaitingLease: the number of keys in the loader call, or 0 for a write
 	Dead       bool               // AwaitingLease: the node that holds the lease sends no keepalive
 	Lease      []byte             // AwaitingLease: the lease or write marker, or nil if it allows no ShortHedge
 	LeaseSince localcache.Instant // AwaitingLease: when the flight began to wait for this lease
-	Marker     string             // loading, storing: the flight's lease, if it has one
-	Loader     plan.ReadID        // queued, loading: the read whose loader is to run, or runs
+	Marker     string             // Loading, Storing: the flight's lease, if it has one
+	Loader     plan.ReadID        // Queued, Loading: the read whose loader is to run, or runs
 
-	Result  *plan.Outcome    // storing: a value or not-found result that readers may take before Redis has it
-	ValidAt uint64           // storing: Board.Clock when the loader was called
-	Storer  *inflight.Flight // storing: the flight itself, which has loaded result
+	Result  *plan.Outcome    // Storing: a value or not-found result that readers may take before Redis has it
+	ValidAt uint64           // Storing: Board.Clock when the loader was called
+	Storer  *inflight.Flight // Storing: the flight itself, which has loaded Result
 
 	Owner        *Status // AwaitingLoad: the status of the flight that loads; Status.End clears it
 	RecentEnough bool    // AwaitingLoad: that load is recent enough for this flight, even if Redis does not store it
@@ -52,13 +53,13 @@ type Status struct {
 	current  Progress
 	ended    bool
 	changed  chan struct{} // nil unless a reader watches
-	hedge    *Claim        // the last hedged load that a reader of the flight has started, or nil; end clears it
-	cachedBy plan.ReadID   // the reader whose hedged load L1 has cached for the flight, or 0: see cacheHedge
+	hedge    *Claim        // the last hedged load that a reader of the flight has started, or nil; End clears it
+	cachedBy plan.ReadID   // the reader whose hedged load L1 has cached for the flight, or 0
 
 	Overwritten atomic.Bool // with NoMarkers: this node has written the key since the flight claimed its load
 }
 
-// Begin starts the state fetching. Call it before another goroutine can see the status.
+// Begin starts the state Fetching. Call it before another goroutine can see the status.
 func (s *Status) Begin() { s.current.Since = localcache.Now() }
 
 // Set changes the state, and wakes the readers. Only the driver calls it.
@@ -100,6 +101,7 @@ func (s *Status) wakeLocked() {
 	}
 }
 
+// Get returns the progress.
 func (s *Status) Get() Progress {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -156,18 +158,21 @@ func (s *Status) CacheWhileAtLease(reader plan.ReadID, cache func() bool) (cache
 	return cached
 }
 
+// LastHedge returns the last hedged load that a reader of the flight has started, or nil.
 func (s *Status) LastHedge() *Claim {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.hedge
 }
 
+// HedgeCachedBy returns the reader whose hedged load L1 has cached for the flight, or 0.
 func (s *Status) HedgeCachedBy() plan.ReadID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.cachedBy
 }
 
+// NoteHedge records a hedged load, or forgets the last one for nil. It does nothing after End.
 func (s *Status) NoteHedge(load *Claim) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -176,6 +181,7 @@ func (s *Status) NoteHedge(load *Claim) {
 	}
 }
 
+// AwaitsRedis reports whether the flight waits for a round trip.
 func (p Progress) AwaitsRedis() bool {
 	return p.State == Fetching || p.State == Leasing || p.State == Storing
 }

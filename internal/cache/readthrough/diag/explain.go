@@ -17,6 +17,7 @@ type Rejection struct {
 // Rejections remembers the last rejection of some keys, for Explain.
 type Rejections struct{ lastByKey[Rejection] }
 
+// Note records why a key's value was not stored.
 func (r *Rejections) Note(k localcache.Key, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -19,6 +19,7 @@ func (c *Cache) MayServe(key string, last spec.LastGood, asked localcache.Instan
 	return asksRedis || !c.Pushes.MustCheck(c.Keys.Prefix, key, localcache.Now().Add(-last.Age))
 }
 
+// IsProven reports whether the item of a last good value is known to have existed within MaxStaleness of asked.
 func (c *Cache) IsProven(last spec.LastGood, asked localcache.Instant) bool {
 	return last.ProvenUntil >= asked.Add(-c.MaxStaleness)
 }

@@ -87,6 +87,7 @@ func (l *LagMarks) Within(k localcache.Key, began localcache.Instant) bool {
 	return began < max(l.recent.byKey[k], l.older.byKey[k], l.forgotten, l.all).Add(l.lag)
 }
 
+// AllWithin is Within for the changes of all keys.
 func (l *LagMarks) AllWithin(began localcache.Instant) bool { return l != nil && began < l.EndOfAll() }
 
 // EndOfAll returns when SourceLag ends for the last change of all keys, such as a Clear.

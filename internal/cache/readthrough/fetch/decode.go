@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
 
-// Interpret decodes a flight's reply and sets its next step. The returned outcome is valid if that step is finish. A
+// Interpret decodes a flight's reply and sets its next step. The returned outcome is valid if that step is Finish. A
 // value that does not decode or has expired counts as missing, so that a load replaces it. So does a not-found
 // result from before a crash.
 func (fr *Fetcher) Interpret(ctx context.Context, f *Fetch, followed bool) (o plan.Outcome) {
@@ -22,7 +22,8 @@ func (fr *Fetcher) Interpret(ctx context.Context, f *Fetch, followed bool) (o pl
 	case l2.Held:
 		o.Value, o.Expired, o.Err = fr.decode(ctx, f)
 		in.usable = o.Err == nil && !o.Expired
-		if fr.plan.Rules.Loading == plan.ForRefresh { // it loads only a value that is due, and leaves any other to readers
+		// A refresh loads only a value that is due, and leaves any other to readers.
+		if fr.plan.Rules.Loading == plan.ForRefresh {
 			in.usable = o.Err != nil || !fr.L1.Due(f.ItemKey, &f.Reply)
 			if !in.usable {
 				f.Previous = o.Value

@@ -30,10 +30,10 @@ type Fetch struct {
 	// The fill of L1: see fill.go.
 	MaxTTL   time.Duration // how long L1 may cache the result: see MaxLocalTTL
 	Replaces bool          // L1 holds an older entry, which must be replaced or evicted: see dropReplaced
-	Restored bool          // the fetched value has come back from a snapshot: see dropRestored
-	entry    expiry.Entry  // the expiry settings of the fetched value: see decode
-	Bytes    int64         // the heap memory that the value references: see measure
-	clipped  int64         // bytes of spare slice capacity that readonly.Clip has cut off; measure adds them
+	Restored bool          // the fetched value has come back from a snapshot
+	entry    expiry.Entry  // the expiry settings of the fetched value: see decode.go
+	Bytes    int64         // the heap memory that the value references: see Measure
+	clipped  int64         // bytes of spare slice capacity that readonly.Clip has cut off; Measure adds them
 
 	// Each field below belongs to one feature, and is zero without it.
 	lastGood         atomic.Uint64 // failsafe.go; the permission to save a last good value

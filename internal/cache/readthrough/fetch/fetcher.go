@@ -16,7 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 )
 
-// A Env is what the fetchers of one cache use.
+// An Env is what the fetchers of one cache use.
 type Env struct {
 	*spec.Spec
 	*diag.Notes
@@ -65,7 +65,7 @@ func (fr *Fetcher) Fetch(ctx context.Context, fetches []*Fetch) (replied bool) {
 }
 
 // Resolve decodes a reply, caches its item, and returns the flight's next step. The outcome is valid if that step
-// is finish. followed means that the flight has waited for a load.
+// is Finish. followed means that the flight has waited for a load.
 func (fr *Fetcher) Resolve(ctx context.Context, f *Fetch, followed bool) (Step, plan.Outcome) {
 	o := fr.Interpret(ctx, f, followed)
 	fr.compareReply(f)

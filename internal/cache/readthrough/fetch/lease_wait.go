@@ -8,7 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A LeaseWait limits how many leases of other nodes a flight waits for: see share.go.
+// A LeaseWait limits how many leases of other nodes a flight waits for: see flight/share.go.
 type LeaseWait struct {
 	state        leaseWaitState
 	Lease        []byte             // the last lease that the flight has waited for

@@ -11,6 +11,7 @@ import (
 // A Step is what a flight does next.
 type Step uint8
 
+// These are the steps after a fetch.
 const (
 	Finish           Step = iota // the reply ends the flight
 	FetchAgain                   // its sender's deadline ended the fetch, or the reply may be outdated

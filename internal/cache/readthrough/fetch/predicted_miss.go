@@ -11,6 +11,7 @@ import (
 // trip.
 type Skipped uint8
 
+// These are the reasons.
 const (
 	NotSkipped Skipped = iota
 

@@ -109,6 +109,7 @@ func (fr *Fetcher) FetchTTLs(ctx context.Context, fetches []*Fetch) {
 	}
 }
 
+// Addresses returns the Redis key and the server of each fetch.
 func (fr *Fetcher) Addresses(fetches []*Fetch) (keys []string, from []*servers.Server) {
 	keys, from = make([]string, len(fetches)), make([]*servers.Server, len(fetches))
 	for i, f := range fetches {

@@ -16,7 +16,8 @@ func (fr *Fetcher) checkStamp(ctx context.Context, f *Fetch) error {
 	if fr.NoMarkers || !fr.LoaderInfo.HasLoader() {
 		return nil
 	}
-	err := fr.Codec.CheckStamp(f.Reply.Data, func(start uint32) bool { return fr.Owner(f.ItemKey).Distrusts(ctx, start) })
+	distrusts := func(start uint32) bool { return fr.Owner(f.ItemKey).Distrusts(ctx, start) }
+	err := fr.Codec.CheckStamp(f.Reply.Data, distrusts)
 	f.Restored = errors.Is(err, valuecodec.ErrRestored)
 	switch {
 	case fr.plan.Raw && !f.Restored: // ForStore loads anyway, and must notice another release's uncommitted value

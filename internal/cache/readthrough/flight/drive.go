@@ -11,13 +11,27 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
 )
 
+// This file has the way of a flight in call order. By default (see store.LeaseStrategy), it takes these steps:
+//
+//	fetch    GET and PTTL                 if Redis has the item, L1 caches it and the flight ends
+//	claim    one load in this process     other flights of the key wait for this load
+//	lease    SET key lease NX PX          other nodes wait for this load, and any write ends the lease
+//	load     call the loader
+//	store    a script replaces the lease  only if the lease still stands
+//	publish  end the flight               its readers wake and take the result
+//
+// A loaded value does not enter L1, because the invalidation that its store causes may also stand for another client's
+// write. The next read's fetch fills L1.
+//
+// A call with a comment in brackets, such as [FailSafe], does nothing unless that option or feature is in use.
+
 // Drive starts new flights on the caller's goroutine, and returns after their fetch. Other goroutines continue with the
 // flights that Redis has not answered.
 func (d *Driver) Drive(ctx context.Context, flights []*Flight) {
 	d.guarded(flights, func() { d.fetch(ctx, flights) })
 }
 
-// DriveAside is drive on a new goroutine. It closes fetched after the fetch, unless that is nil or the cache is closed.
+// DriveAside is Drive on a new goroutine. It closes fetched after the fetch, unless that is nil or the cache is closed.
 func (d *Driver) DriveAside(flights []*Flight, fetched chan<- struct{}) {
 	d.AddReader()
 	d.detach(flights, func(ctx context.Context) {
@@ -110,7 +124,8 @@ func (d *Driver) claim(ctx context.Context, flights []*Flight) (call loaderCall)
 		if len(call.flights) > 0 {
 			first = call.flights[0]
 		}
-		running, claimed := d.Board.Loads.Claim(d.claimKey(f), f.Span, board.SharedResult{Status: &f.Status, Call: &first.Flight})
+		result := board.SharedResult{Status: &f.Status, Call: &first.Flight}
+		running, claimed := d.Board.Loads.Claim(d.claimKey(f), f.Span, result)
 		if !claimed {
 			waits = append(waits, loadWait{f, running})
 			continue
@@ -159,9 +174,10 @@ func (d *Driver) afterLease(ctx context.Context, f *Flight, a *store.Attempt, ba
 
 // begin tells the readers and the strategy that the loader is about to be called.
 func (d *Driver) begin(call loaderCall) {
+	loading := board.Progress{State: board.Loading, Keys: len(call.flights), Loader: d.plan.Reader}
 	for i, f := range call.flights {
-		marker := call.attempts[i].Marker
-		f.Status.Set(board.Progress{State: board.Loading, Keys: len(call.flights), Marker: marker, Loader: d.plan.Reader})
+		loading.Marker = call.attempts[i].Marker
+		f.Status.Set(loading)
 	}
 	d.storer.BeginLoad(call.attempts)
 }

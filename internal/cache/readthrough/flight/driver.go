@@ -24,7 +24,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A Env is what the drivers of one cache use and share.
+// An Env is what the drivers of one cache use and share.
 type Env struct {
 	*spec.Spec
 	*diag.Notes
@@ -72,7 +72,7 @@ type Pushes interface {
 
 // A Driver runs the flights of one read from the fetch to the store. It owns their queue and its workers. Its
 // goroutines may outlive the call, after which a web framework may reuse the caller's context for another request. So
-// they cannot reach that context, and get its values from borrow.
+// they cannot reach that context, and get its values from Borrow.
 type Driver struct {
 	*Env
 	plan *plan.Plan

@@ -42,7 +42,7 @@ type Flight struct {
 	// Each field below belongs to one feature, and is zero without it.
 	original   *board.Status      // hedge.go; constant; the status of the delayed flight, which is no hedged flight
 	short      board.ShortHedge   // hedge.go; constant
-	supersedes *board.StoredValue // nomarkers.go; the stored value that the load replaces
+	supersedes *board.StoredValue // share.go; with NoMarkers, the stored value that the load replaces
 }
 
 // fetchesOf returns the flights' fetches. It is inlined, so that the result for one flight stays on the stack.

@@ -6,15 +6,15 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
 )
 
-// A DelayedFlight is a flight that needs a hedged load.
-type DelayedFlight struct {
+// Delayed is a flight that needs a hedged load.
+type Delayed struct {
 	Flight *Flight
 	Short  board.ShortHedge // zero for an ordinary hedged load
 }
 
 // Hedge queues a hedged load beside each delayed flight, and returns the new flights. beganAt is the Board.Clock when
 // their reader began.
-func (d *Driver) Hedge(delayed []DelayedFlight, beganAt uint64) []*Flight {
+func (d *Driver) Hedge(delayed []Delayed, beganAt uint64) []*Flight {
 	flights, memory := make([]*Flight, len(delayed)), make([]Flight, len(delayed))
 	for i, wanted := range delayed {
 		original, f := wanted.Flight, &memory[i]

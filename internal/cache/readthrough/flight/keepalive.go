@@ -13,7 +13,9 @@ import (
 func (env *Env) KeepAlive() localcache.Instant {
 	due, now := env.nextKeepAlive.Load(), localcache.Now()
 	if int64(now) >= due && env.nextKeepAlive.CompareAndSwap(due, int64(now.Add(l2.AliveInterval))) {
-		env.Lifetime.GoOn(context.Background(), func(ctx context.Context) { env.Holders.KeepAlive(ctx, env.Keys.Prefix) })
+		env.Lifetime.GoOn(context.Background(), func(ctx context.Context) {
+			env.Holders.KeepAlive(ctx, env.Keys.Prefix)
+		})
 	}
 	return localcache.Instant(env.nextKeepAlive.Load())
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // Join returns the key's running flight if its result will be recent enough. Otherwise it returns a new flight, which
-// the caller leads, and must pass to drive or DriveAside.
+// the caller leads, and must pass to Drive or DriveAside.
 func (d *Driver) Join(l entries.Lookup) (_ *Flight, leads bool) {
 	from := d.Servers.ReaderOf(d.Keys.Prefix, l.Key, d.plan.NotBefore)
 	reader := inflight.Reader{From: from, NotBefore: d.plan.NotBefore, HasLoader: d.plan.Loads()}

@@ -75,7 +75,8 @@ func (d *Driver) awaitSlot(ctx context.Context, ticket *loadcall.Ticket, flights
 	default:
 	}
 	if d.plan.Rules.Shared() && d.plan.Priority == loadcall.Background {
-		return flights, plan.ErrDropped // give up, or a user who joins this background read would wait at its low priority
+		// Give up, or a user who joins this background read would wait at its low priority.
+		return flights, plan.ErrDropped
 	}
 	if d.plan.Rules.Loading == plan.ForRefresh && d.plan.Origin == nil {
 		return flights, plan.ErrDropped // the refresh would block a reader that already has its value

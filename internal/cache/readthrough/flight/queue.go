@@ -95,6 +95,7 @@ func (d *Driver) maxWorkers() int {
 	return background.MaxParallel
 }
 
+// Serial reports whether the read's loader calls must not overlap.
 func (d *Driver) Serial() bool { return d.plan.Batch && d.Borrow().Serial() }
 
 func (d *Driver) batchSize() int {

@@ -30,7 +30,9 @@ func (d *Driver) offerEarly(f *Flight, a *store.Attempt, waitsForRedis bool) {
 		early = new(a.Outcome)
 		d.storer.SaveLoadedLastGood(a)
 	}
-	f.Status.Set(board.Progress{State: board.Storing, Marker: a.Marker, Result: early, ValidAt: a.ValidAt, Storer: &f.Flight})
+	f.Status.Set(board.Progress{
+		State: board.Storing, Marker: a.Marker, Result: early, ValidAt: a.ValidAt, Storer: &f.Flight,
+	})
 }
 
 // awaitedResult returns the result of the last load of this process that the flight waited for. It returns nil if there

@@ -10,8 +10,9 @@ import (
 )
 
 // A transaction may see uncommitted rows, or an old snapshot. So without Config.CacheInTransaction, only its own reader
-// gets what a loader has read in it. That loader normally runs as an unshared load: see transaction.go. If the cache
-// has not expected the transaction, the load has a lease, which it gives up without a result.
+// gets what a loader has read in it. That loader normally runs as an unshared load: see
+// readthrough/transaction.go. If the cache has not expected the transaction, the load has a lease, which it gives up
+// without a result.
 
 // ExpectsTransaction reports whether the loader will probably take the reader's transaction, so that its result could
 // not be cached. A wrong guess costs one uncached load, or one lease.
@@ -40,7 +41,8 @@ func (d *Driver) mayBeUncommitted(attempts []*store.Attempt) bool {
 	})
 	if (inTx || caches) && d.uncached.Note(inTx) {
 		d.WarnOnce(diag.OnlyTransactions, "nearcache: a cache is not filled, because its loader uses its callers' "+
-			"transactions: read outside them, or set Config.CacheInTransaction if they see only the latest committed rows")
+			"transactions: read outside them, or set Config.CacheInTransaction "+
+			"if they see only the latest committed rows")
 	}
 	return inTx && caches
 }

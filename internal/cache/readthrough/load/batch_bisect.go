@@ -18,8 +18,8 @@ func (ld *Loader) mayConcernOneKey(err error, readAbsentItem bool) bool {
 	if !ld.Errors.IsOfOneRow(err) {
 		return readAbsentItem && errors.Is(err, errs.ErrNotFound)
 	}
-	ld.WarnOnce(diag.OneRowError, "nearcache: LoadMany returns Config.NotFound for several keys, which costs further calls: "+
-		"leave absent keys out of the map, and return no error")
+	ld.WarnOnce(diag.OneRowError, "nearcache: LoadMany returns Config.NotFound for several keys, "+
+		"which costs further calls: leave absent keys out of the map, and return no error")
 	return true
 }
 

@@ -21,7 +21,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/usercode"
 )
 
-// A Env is what the loaders of one cache use and share.
+// An Env is what the loaders of one cache use and share.
 type Env struct {
 	*spec.Spec
 	*diag.Notes
@@ -130,7 +130,8 @@ func (ld *Loader) classify(key string, result loadcall.Result) plan.Outcome {
 		o = plan.Outcome{Err: o.Err, Absent: !errors.Is(o.Err, keycodec.ErrSpelling)}
 		if !o.Absent && ld.spellingLog.Allow(time.Second) {
 			ld.Logger.LogAttrs(usercode.Advice(context.Background()), slog.LevelWarn,
-				"nearcache: LoadMany returns items under another spelling of their keys, so they are not found: return each under the key that was asked for",
+				"nearcache: LoadMany returns items under another spelling of their keys, so they are not found: "+
+					"return each under the key that was asked for",
 				slog.String("cache", ld.Keys.Cache))
 		}
 	}

@@ -10,7 +10,7 @@ import (
 // use, so a read that stays on the caller's goroutine does not pay for it. The first use must be on that goroutine.
 type Loan struct {
 	keys       *reqctx.Keys
-	unborrowed context.Context // cleared by borrow
+	unborrowed context.Context // cleared by Borrow
 	request    *reqctx.Request // the values of unborrowed
 }
 
@@ -29,5 +29,5 @@ func (l *Loan) Borrow() *reqctx.Request {
 	return l.request
 }
 
-// IsBorrowed reports whether borrow has created the values.
+// IsBorrowed reports whether Borrow has created the values.
 func (l *Loan) IsBorrowed() bool { return l.request != nil }

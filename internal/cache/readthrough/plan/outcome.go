@@ -17,9 +17,9 @@ import (
 // An Outcome is how a flight ended.
 type Outcome struct {
 	Value   erased.Value
-	Absent  bool // the item does not exist; err is an ErrNotFound
+	Absent  bool // the item does not exist; Err is an ErrNotFound
 	Err     error
-	Failure Failure             // more about err
+	Failure Failure             // more about Err
 	Stale   *loadcall.Staleness // set if the loader has read a stale value from a cache
 
 	// These fields describe the result of a fetch.
@@ -58,8 +58,10 @@ type Failure struct {
 	Foreign loadcall.Foreign // whether the load failed because another request's context ended
 }
 
+// A FailureKind marks the failures that fail-safe or a retry treats specially.
 type FailureKind uint8
 
+// These are the kinds of failure.
 const (
 	Ordinary  FailureKind = iota
 	BackedOff             // the loader was not called, and the error is its last failure: see FailSafe.RetryAfter
@@ -70,7 +72,8 @@ const (
 
 // ErrDropped ends a flight that was dropped from a queue, or whose result was discarded. Readers that still want the
 // key start a new flight.
-var ErrDropped = fmt.Errorf("nearcache: the load was dropped, because its caller has left: %w", context.DeadlineExceeded)
+var ErrDropped = fmt.Errorf("nearcache: the load was dropped, because its caller has left: %w",
+	context.DeadlineExceeded)
 
 // ContextError returns the error of a context for which send.Expired is true. The deadline may have passed while
 // ctx.Err is still nil.

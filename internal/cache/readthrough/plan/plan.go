@@ -33,7 +33,7 @@ type Plan struct {
 	Inputs   *deps.Set         // records the inputs of the Compute that makes this read, or nil
 	Scope    *deferral.Scope   // the reader's, if no other reader gets the result of its loader; or nil
 
-	// Reader identifies the caller's read; enter sets it. Hedged loads and unshared loads have further drivers, with
+	// Reader identifies the caller's read. Hedged loads and unshared loads have further drivers, with
 	// copies of its plan.
 	Reader ReadID
 
@@ -58,9 +58,9 @@ type Plan struct {
 	// IgnoresLeases ends the read's flight at a lease, so that a load of one key does not hold up a Reread.
 	IgnoresLeases bool
 
-	AnyType   bool // see AnyType
-	KnownMiss bool // see KnownMiss
-	Expected  bool // see Expected
+	AnyType   bool // see readopt.AnyType
+	KnownMiss bool // see readopt.KnownMiss
+	Expected  bool // see readopt.Expected
 }
 
 // DropLoads turns the plan into one that only asks Redis.
@@ -69,7 +69,7 @@ func (pl *Plan) DropLoads() {
 }
 
 // MayLoadUnshared reports whether this is a user's read that normally shares loads with other readers. Only such a read
-// can switch to an unshared load: see transaction.go.
+// can switch to an unshared load: see readthrough/transaction.go.
 func (pl *Plan) MayLoadUnshared() bool {
 	return pl.Rules.Shared() && pl.Origin == nil && pl.ExpectsLoad()
 }
@@ -77,12 +77,14 @@ func (pl *Plan) MayLoadUnshared() bool {
 // ExpectsLoad reports whether a load may answer the read: its own, or with LoadPerCall that of another reader.
 func (pl *Plan) ExpectsLoad() bool { return pl.Loads() || pl.Rules.NoLoad && pl.Rules.Shared() }
 
+// Loads reports whether the read has a loader.
 func (pl *Plan) Loads() bool { return pl.Load != nil || pl.LoadMany != nil }
 
 // TrustsRedis reports whether Redis is the read's only source. A key that Redis lacks is then not found, and a value
 // that Redis holds answers even after its own expiry.
 func (pl *Plan) TrustsRedis() bool { return !pl.Loads() && !pl.Rules.NoLoad }
 
+// LoadsBatches reports whether the read's keys share calls of LoadMany.
 func (pl *Plan) LoadsBatches() bool { return pl.Batch && pl.LoadMany != nil }
 
 // LeasesMissing reports whether the read tries to set a lease in a key that it finds missing, and then to fill the key.

@@ -14,7 +14,7 @@ type Rules struct {
 	FillsL1 bool
 
 	// LeasesMissing means that a read with a loader sets a lease in a key that it finds missing. It may then skip the
-	// fetch (see predicted_miss.go), and let Redis track the missing key (see keytracking.go).
+	// fetch (see fetch/predicted_miss.go), and let Redis track the missing key (see fetch/keytracking.go).
 	LeasesMissing bool
 
 	// ExtraLoad means that the load runs beside another flight of its key, as hedged and unshared loads do. The read

@@ -19,7 +19,7 @@ type Schedule struct {
 	// LastMoment is the latest FallBack that still meets the caller's deadline.
 	LastMoment localcache.Instant
 
-	// Hedge is when the read next considers a hedged load: see hedge.go.
+	// Hedge is when the read next considers a hedged load: see readthrough/hedge.go.
 	Hedge localcache.Instant
 
 	// Half is when the read has used half its time. From then on, it considers a hedged load after each interval.
@@ -49,6 +49,7 @@ const (
 	deadNodeInterval = 500 * time.Millisecond
 )
 
+// ScheduleOf computes a read's schedule.
 func ScheduleOf(in ScheduleInput) (s Schedule) {
 	s.Deadline = in.Deadline
 	var lastMoment, soft localcache.Instant

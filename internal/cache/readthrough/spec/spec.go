@@ -2,7 +2,6 @@ package spec
 
 import (
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
@@ -51,28 +50,10 @@ func (s *Spec) Loaders(own OwnLoader, batch bool) (KeyLoader, BatchLoader) {
 	return s.Load, nil
 }
 
-// Errors converts between the program's errors and the pipeline's errors. Inside the pipeline, only ErrNotFound means
-// that an item does not exist. A program may use its own error for that, such as sql.ErrNoRows.
-type Errors interface {
-	OfLoad(error) error    // converts the error of a KeyLoader, on the loader's goroutine
-	IsOfOneRow(error) bool // whether an error of LoadMany may mean that just one key was not found
-	ForReader(error) error // converts the error that a user's read returns for a key
-
-	// OfLoadMany splits the error of a BatchLoader, on the loader's goroutine. byKey holds the errors of single keys, and
-	// rest applies to all other keys without a value.
-	OfLoadMany(cache string, err error, keys []string) (byKey map[string]error, rest error)
-
-	// IsUndeclaredAbsence reports whether a failure is a database library's error for a missing row, although the
-	// program has declared no error of its own.
-	IsUndeclaredAbsence(error) bool
-
-	// Describe returns the log attributes of a loader's failure.
-	Describe(error) []slog.Attr
-}
-
 // LeaseTTL returns the TTL of a lease, which is long enough for a load and the storing of its result.
 func (s *Spec) LeaseTTL() time.Duration { return s.LoadTimeout + s.RemoteTimeout }
 
+// Owner returns the primary of a key.
 func (s *Spec) Owner(key string) *servers.Server { return s.Servers.Of(s.Keys.Prefix, key) }
 
 // HedgeDelay is how long a round trip to Redis may take before a waiting reader may start a hedged load.
@@ -88,5 +69,6 @@ func (s *Spec) ServerStart(key string) uint32 {
 
 // StaleInput is the error for a read that accepts no stale data, if its loader has read a stale value from a cache.
 func (s *Spec) StaleInput(stale *loadcall.Staleness) error {
-	return fmt.Errorf("nearcache: cache %q: the loader could read one of its inputs only as a stale value: %w", s.Keys.Cache, stale.Reason)
+	return fmt.Errorf("nearcache: cache %q: the loader could read one of its inputs only as a stale value: %w",
+		s.Keys.Cache, stale.Reason)
 }

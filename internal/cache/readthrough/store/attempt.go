@@ -9,8 +9,9 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// An Attempt is one flight's pass through loadAndStore. If another node gets the lease first, the flight may make a new
-// attempt later. Only that call of loadAndStore refers to an attempt.
+// An Attempt is one flight's try to get the right to load, and to store the result. If another node gets the lease
+// first, the flight may make a new attempt later. The driver makes it with the first four fields, and drops it after
+// the store.
 type Attempt struct {
 	*fetch.Fetch
 	Claim *board.Claim // the right to load the key in this process; nil for a private load
@@ -18,7 +19,7 @@ type Attempt struct {
 	Supersedes *board.StoredValue // with NoMarkers: the stored value that the load replaces, or nil
 
 	Original     *board.Status // for a hedged load: the status of the delayed flight
-	originalLoad *board.Claim  // for a hedged load without Redis: the delayed load that was running when the attempt began
+	originalLoad *board.Claim  // for one without Redis: the delayed load that ran when the attempt began
 
 	began   localcache.Instant // when the loader was called
 	ValidAt uint64             // when the result is known to have been current: see SharedResult.ValidAt
@@ -28,14 +29,15 @@ type Attempt struct {
 	ttlLimit expiry.Limit // set by TakeTTLLimits
 	encoded  encoded      // set by PrepareResult
 
-	// The strategy sets the fields below, and at most one of marker, refreshLock and NoLeaseReason.
+	// The strategy sets the fields below, and at most one of Marker, refreshLock and NoLeaseReason.
 	Marker      string       // the lease in the Redis key, until it is replaced or handed to a writer
 	refreshLock *refreshLock // the right to refresh the item
 
 	NoLeaseReason error            // why the load has no lease: an outage, another node's lease, or errNoMarkers
 	l1Token       localcache.Token // with a NoLeaseReason: the permission to cache the result in L1
 
-	replacesL1Only bool // with a NoLeaseReason: L1 serves the last load's result until this load ends; see mayReplaceL1Only
+	// With a NoLeaseReason: L1 serves the last load's result until this load ends; see mayReplaceL1Only.
+	replacesL1Only bool
 }
 
 // leased reports whether the attempt holds the right to load its key among all nodes.

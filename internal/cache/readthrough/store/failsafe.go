@@ -18,8 +18,10 @@ func (st *Storer) SaveLoadedLastGood(a *Attempt) {
 	// Fail-safe must not learn of a failed hedged load, or of a failure that another request's context has caused.
 	// FailSafe.RetryAfter would pass that failure on to loads that could succeed.
 	o := &a.Outcome
-	unrelatedFailure := errs.Failure(o.Err) != nil && (st.plan.Rules.ExtraLoad || o.Failure.Foreign.Is() && !o.Doubtful())
+	ofAnotherRequest := o.Failure.Foreign.Is() && !o.Doubtful()
+	unrelatedFailure := errs.Failure(o.Err) != nil && (st.plan.Rules.ExtraLoad || ofAnotherRequest)
 	if o.Stale == nil && !unrelatedFailure && (a.encoded.ok || o.Err != nil || !st.NoRedis) {
-		st.fetcher.SaveLastGood(a.Fetch, a.Outcome, a.encoded.entry, &l2.Reply{TTL: l2.NoExpiry, Fetched: a.began}, true)
+		loaded := l2.Reply{TTL: l2.NoExpiry, Fetched: a.began}
+		st.fetcher.SaveLastGood(a.Fetch, a.Outcome, a.encoded.entry, &loaded, true)
 	}
 }

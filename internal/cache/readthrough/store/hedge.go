@@ -19,7 +19,7 @@ var HedgeStrategy = Strategy{
 	release:     (*Storer).releaseNothing,
 }
 
-// UnsharedLoadStrategy is the strategy of an extra load that only its reader gets: see transaction.go. The hedged load
+// UnsharedLoadStrategy is the strategy of an extra load that only its reader gets, as in a transaction. The hedged load
 // of a private read is such a load too.
 var UnsharedLoadStrategy = Strategy{
 	Rules:       plan.Rules{Loading: plan.ForCaller, ExtraLoad: true},
@@ -84,7 +84,8 @@ func (st *Storer) cacheHedge(a *Attempt) {
 		st.Board.Waiters.Wake(a.Key) // the original flight wakes and takes the cached result: see endWithL1Only
 		return
 	}
-	staysInOrder := errs.Failure(a.Outcome.Err) != nil || st.servesSame(a) || st.repeatsOriginal(a) || st.compareWithFetches(a)
+	staysInOrder := errs.Failure(a.Outcome.Err) != nil ||
+		st.servesSame(a) || st.repeatsOriginal(a) || st.compareWithFetches(a)
 	if !staysInOrder {
 		st.L1.View.Discard(a.Key)
 	}

@@ -274,7 +274,8 @@ var errLeaseSkipped = fmt.Errorf("the load has skipped its lease on a slow Redis
 // round trip for its lease, so a slow Redis could otherwise use up all slots while the database is idle.
 //
 // A reader that would hedge during that round trip skips the lease. So does every reader once the queue loses some,
-// because a draw may never reach the late ones. Half of the slots may always wait for leases, so items still reach Redis.
+// because a draw may never reach the late ones. Half of the slots may always wait for leases, so items still reach
+// Redis.
 func (st *Storer) skipsSlowLease(a *Attempt) bool {
 	leasesHoldSlots := st.Slots.Max > 0 && 2*int(st.leasingCalls.Load()) >= st.Slots.Max
 	if !leasesHoldSlots {

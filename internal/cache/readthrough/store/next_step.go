@@ -12,6 +12,7 @@ import (
 // A Step is what an attempt does after its try for a lease.
 type Step uint8
 
+// These are the steps after a try for a lease.
 const (
 	LoadLeased    Step = iota // load, and store the result in Redis
 	LoadUnleased              // load without a lease, because Redis has failed or the flight may wait no longer

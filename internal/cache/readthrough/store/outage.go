@@ -31,11 +31,13 @@ import (
 func (st *Storer) beginUnleased(a *Attempt, waitsForRedis bool) {
 	switch {
 	case st.plan.Rules.ExtraLoad:
-	case !waitsForRedis && st.mayReplaceL1Only(a): // otherwise readers may get the result before L1 does: see offerEarly
+	case !waitsForRedis && st.mayReplaceL1Only(a):
+		// With waitsForRedis, readers may get the result before L1 does: see Progress.Result.
 		a.replacesL1Only = true
 		st.Board.Flights.OrderLoad(&a.Flight)
 	default:
-		st.Board.Flights.Found(&a.Flight, inflight.Unknown()) // a later reply of an overlapping flight ends the token below
+		// A later reply of an overlapping flight ends the token below.
+		st.Board.Flights.Found(&a.Flight, inflight.Unknown())
 		st.L1.View.Discard(a.Key)
 	}
 	a.l1Token = st.L1.View.Token(a.Key, st.L1Only)

@@ -17,7 +17,9 @@ func (st *Storer) registeredTTL() time.Duration {
 
 // registerTagged adds the keys of tagged items to the Registry in the background, so that writers can find them. The
 // returned function waits for the result. An update registers nothing here, because its writer does that.
-func (st *Storer) registerTagged(ctx context.Context, attempts []*Attempt, ttl func(*Attempt) time.Duration) func() error {
+func (st *Storer) registerTagged(
+	ctx context.Context, attempts []*Attempt, ttl func(*Attempt) time.Duration,
+) func() error {
 	if st.Registry == nil || !st.plan.Rules.CachesResult() || len(attempts) == 0 {
 		return func() error { return nil }
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A Env is what the storers of one cache use and share.
+// An Env is what the storers of one cache use and share.
 type Env struct {
 	*spec.Spec
 	*diag.Notes
@@ -86,7 +86,7 @@ func New(env *Env, pl *plan.Plan, s *Strategy, caller *plan.Loan, fetcher *fetch
 	return Storer{Env: env, plan: pl, strategy: s, caller: caller, fetcher: fetcher}
 }
 
-// Locks reports whether acquire asks Redis for a lease or a lock, which an attempt may not get.
+// Locks reports whether Acquire asks Redis for a lease or a lock, which an attempt may not get.
 func (st *Storer) Locks() bool { return st.strategy.locks }
 
 // Acquire takes the right to load among all nodes.

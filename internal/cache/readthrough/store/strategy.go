@@ -31,14 +31,14 @@ import (
 type Strategy struct {
 	plan.Rules
 
-	// locks means that acquire asks Redis for a lease or a lock. stepAfterLease then says how each attempt goes on.
+	// locks means that acquire asks Redis for a lease or a lock. Storer.NextStep then says how each attempt goes on.
 	// Otherwise all go on to the loader.
 	locks bool
 
 	// acquire takes the right to load among all nodes. An attempt whose result only L1 may cache needs a NoLeaseReason.
 	acquire func(*Storer, context.Context, []*Attempt)
 
-	// UsefulUntil returns until when the result of a load that begins now could serve later readers, or 0 if it cannot.
+	// usefulUntil returns until when the result of a load that begins now could serve later readers, or 0 if it cannot.
 	// After that instant, a load without a reader is cancelled.
 	usefulUntil func(*Storer, *Attempt) localcache.Instant
 
