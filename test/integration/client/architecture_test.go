@@ -98,6 +98,22 @@ func TestOnlyTheTaggedCacheImportsTags(t *testing.T) {
 	}
 }
 
+// A derived value and a mirror share the options of a read with a cache, but none of its misses.
+func TestDerivedAndMirrorImportNoPipeline(t *testing.T) {
+	t.Parallel()
+	packages := productPackages(t)
+	for _, name := range []string{"derived", "mirror"} {
+		if !slices.Contains(packages[name], module+"/internal/cache/readopt") {
+			t.Errorf("package %s does not import package readopt", name)
+		}
+		for _, imported := range packages[name] {
+			if strings.HasPrefix(imported, module+"/internal/cache/readthrough") {
+				t.Errorf("package %s imports %s", name, imported)
+			}
+		}
+	}
+}
+
 // nameOf returns the diagram's name for an import path.
 func nameOf(importPath string) string {
 	if command, ok := strings.CutPrefix(importPath, module+"/cmd/"); ok {
