@@ -38,7 +38,7 @@ type StaleAnswer struct {
 // StaleAnswers remembers the last stale answer of some keys, for Explain.
 type StaleAnswers struct{ lastByKey[StaleAnswer] }
 
-// Note records a stale answer for Explain, unless the lock is taken. During an outage every hit calls note, and a hit
+// Note records a stale answer for Explain, unless the lock is taken. During an outage every hit calls Note, and a hit
 // must not block.
 func (s *StaleAnswers) Note(k localcache.Key, answer StaleAnswer) {
 	if !s.mu.TryLock() {

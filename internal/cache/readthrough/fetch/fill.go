@@ -108,7 +108,7 @@ func (fr *Fetcher) NoteOlderEntry(f *Fetch, look localcache.Result) {
 // SetReplaces says whether L1 may hold an older entry than a load's result. A fill that succeeds resets that.
 func (f *Fetch) SetReplaces(replaces bool) { f.Replaces = replaces }
 
-// Clip cuts the spare capacity off a value's slices, and remembers it for measure.
+// Clip cuts the spare capacity off a value's slices, and remembers it for Measure.
 func (f *Fetch) Clip(value erased.Value) { f.clipped = readonly.Clip(value) }
 
 // dropReplaced evicts a key's older L1 entry if the reply from Redis has not replaced it. Otherwise reads could go back

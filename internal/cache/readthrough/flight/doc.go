@@ -2,8 +2,8 @@
 // their steps in call order.
 //
 // It owns each Flight, the read's goroutines and their queue. Only its Driver changes a flight's state, takes or
-// releases its claim, and ends it. The Driver calls the stages fetch, load and store, which return a next step and never
-// call back. It sees its reader only as a Batch.
+// releases its claim, and ends it. The Driver calls the stages fetch, load and store, which return a next step and
+// never call back. It sees its reader only as a Batch.
 //
 //	lead.go        join a flight, or make one
 //	queue.go       wait for a worker; load_limit.go waits for a slot of MaxConcurrentLoads

@@ -29,7 +29,7 @@ import (
 //  3. The load stores v1, and the writer's next read gets v1.
 //
 // Second, a read with its own staleness bound, such as Fresh, may find the key empty while this node is loading it. If
-// that load began too early for the read, the read does not take its value, and loads again: see supersedes.
+// that load began too early for the read, the read does not take its value, and loads again: see Attempt.Supersedes.
 var NoMarkersStrategy = Strategy{
 	Rules:       plan.Rules{Loading: plan.ForAllReaders, FillsL1: true},
 	acquire:     (*Storer).skipLeases,
