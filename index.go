@@ -1,6 +1,7 @@
 package nearcache
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -59,20 +60,32 @@ func NewIndex[V any](client *Client, items Items[V], config IndexConfig[V]) (*In
 // [Cache.Get].
 //
 // Two kinds of reads call Find each time. One is for a second key that no item has, so that a new item is found at
-// once. The other is for a spelling that Find accepts but Keys does not return, such as one in upper case.
+// once. The other is for a spelling that Find accepts but Keys does not return, such as one in upper case. Get
+// returns an item that does not list the key only if Find has named it both before and after its row was read.
 func (x *Index[V]) Get(ctx context.Context, secondKey string, options ...ReadOption) (value V, err error) {
 	o := readOptions(options)
-	for lead := x.core.First(ctx, secondKey, o); ; lead = x.core.Next(ctx, secondKey, o, lead) {
-		if err = lead.Err; err == nil {
+	lead := x.core.First(ctx, secondKey, o)
+	for !lead.Final {
+		switch {
+		case lead.Uncached:
+			value, err = x.items.Get(ctx, lead.Key, append(slices.Clip(options), BypassL1|BypassRedis)...)
+		case lead.Err == nil:
 			value, err = x.items.Get(ctx, lead.Key, options...)
 		}
-		if err == nil && (lead.Final || slices.Contains(x.keys(value), secondKey)) {
-			return value, nil
+		var listed []string
+		if err == nil && lead.Err == nil {
+			if listed = x.keys(value); slices.Contains(listed, secondKey) {
+				return value, nil
+			}
+		} else if errs.Failure(err) != nil {
+			break
 		}
-		if lead.Final || errs.Failure(err) != nil {
-			return *new(V), x.core.ForReader(err)
-		}
+		lead = x.core.Next(ctx, secondKey, o, lead, listed)
 	}
+	if err = cmp.Or(lead.Err, err); err != nil {
+		return *new(V), x.core.ForReader(err)
+	}
+	return value, nil
 }
 
 // Close is [Cache.Close] for the index. The cache stays open.

@@ -16,11 +16,13 @@ import (
 )
 
 // An index caches hints: which item had a second key. Nobody invalidates them, so even a running Find may be outdated.
-// A read therefore follows up to three leads, until the item confirms one, or until its own Find has answered:
+// A read follows leads until an item lists the key:
 //
 //  1. The cached hint.
-//  2. A new hint, which concurrent readers share. This step is left out if it would only repeat the old one.
-//  3. The result of a Find for this read alone.
+//  2. A new hint, which concurrent readers share.
+//  3. That item's row in the database, because the cached one may precede a commit.
+//  4. The result of the read's own Find. If that names the same item again, the key has not moved, but is another
+//     spelling. The hint then records the row's keys, and later reads that meet those keys skip steps 2 and 3.
 type index struct {
 	*Cache
 	find     loadFunc[string]
@@ -30,22 +32,23 @@ type index struct {
 // An IndexCore is the Core of a nearcache.Index.
 type IndexCore interface {
 	First(ctx context.Context, secondKey string, o readopt.Options) Lead
-	Next(ctx context.Context, secondKey string, o readopt.Options, unconfirmed Lead) Lead
+	Next(ctx context.Context, secondKey string, o readopt.Options, old Lead, listed []string) Lead
 	ForReader(error) error
 	Close(context.Context) error
 }
 
 type hint struct {
-	Key      string `json:"key"`
-	Unlisted bool   `json:"unlisted"` // Find has named an item again that failed the check, as for another spelling
+	Key    string `json:"key"`
+	Listed string `json:"listed,omitempty"` // the item's keys, if Find takes the second key for a spelling of one
 }
 
 // A Lead is an item that may have the second key, or the error of the search.
 type Lead struct {
 	hint
-	Err     error
-	Final   bool // it comes from the read's own Find
-	renewed bool
+	Err         error
+	Uncached    bool // step 3
+	Final       bool // Err is the answer, or else the item of the previous lead
+	own, recent bool // it comes from this read's own Find; or from any during this read
 }
 
 // OpenIndex makes an index of a cache. open validates a config, and calls Open.
@@ -60,7 +63,7 @@ func OpenIndex(
 	}
 	core, err := open(Config{
 		Name: prefix, Prefix: prefix, NotFound: notFound,
-		Values: ValuesOf[hint](nil, nil, nil), Load: x.loader(""),
+		Values: ValuesOf[hint](nil, nil, nil), Load: x.loader(hint{}),
 		TTL: p.Expiry.TTL, LoadTimeout: p.LoadTimeout, MaxOrphanedLoads: p.MaxOrphanedLoads, slots: p.Runner.Slots,
 		RequestScoped: items.requestScoped, CacheInTransaction: p.CacheInTransaction, FailSafe: items.failSafe,
 	})
@@ -78,11 +81,14 @@ func itemsOf(core Core) *Cache {
 	return core.(*Cache)
 }
 
-// loader returns the loader of hints. unconfirmed is the key of an item that has just failed the check, or "".
-func (x *index) loader(unconfirmed string) spec.KeyLoader {
+// loader returns the loader of hints. Its result is guess, if Find names that item.
+func (x *index) loader(guess hint) spec.KeyLoader {
 	return LoaderOf(func(ctx context.Context, secondKey string) (hint, error) {
 		key, err := x.find(ctx, secondKey)
-		return hint{Key: key, Unlisted: key == unconfirmed}, err
+		if key == guess.Key {
+			return guess, err
+		}
+		return hint{Key: key}, err
 	})
 }
 
@@ -98,24 +104,49 @@ func (x *index) First(ctx context.Context, secondKey string, o readopt.Options) 
 	return leadOf(p.Get(ctx, lookup, p.Query(ctx, o), nil))
 }
 
-func (x *index) Next(ctx context.Context, secondKey string, o readopt.Options, old Lead) Lead {
-	mayDrop := old.Err == nil && !old.renewed && x.Reads.Query(ctx, o).Stores()
-	if mayDrop && !old.Unlisted && x.drop(ctx, secondKey) {
-		lead := leadOf(x.GetItem(ctx, secondKey, x.loader(old.Key), o))
-		lead.renewed = true
+// Next returns the lead after one whose item has listed only other keys.
+func (x *index) Next(ctx context.Context, secondKey string, o readopt.Options, old Lead, listed []string) (lead Lead) {
+	seen, stores := hint{Key: old.Key, Listed: fmt.Sprintf("%q", listed)}, x.Reads.Query(ctx, o).Stores()
+	renew := func(guess hint) Lead {
+		if !stores || !x.drop(ctx, secondKey) {
+			return x.findAlone(ctx, secondKey, o)
+		}
+		return leadOf(x.GetItem(ctx, secondKey, x.loader(guess), o))
+	}
+	switch {
+	case old.Err != nil:
+		return x.findAlone(ctx, secondKey, o)
+	case old.hint == seen:
+		lead = x.findAlone(ctx, secondKey, o)
+		if stores && lead.Key != old.Key && errs.Failure(lead.Err) == nil {
+			x.drop(ctx, secondKey)
+		}
+	case !old.recent:
+		lead = renew(hint{})
+		lead.recent = true
 		return lead
+	case !old.Uncached:
+		old.Uncached = true
+		return old
+	default:
+		if lead = renew(seen); !lead.own && !lead.Final {
+			lead = x.findAlone(ctx, secondKey, o)
+		}
 	}
-	o.Flags |= readopt.BypassL1 | readopt.BypassRedis
-	lead := leadOf(x.GetItem(ctx, secondKey, nil, o))
-	lead.Final = true
-	if mayDrop && old.Unlisted && lead.Key != old.Key && errs.Failure(lead.Err) == nil {
-		x.drop(ctx, secondKey)
-	}
+	lead.Final = lead.Final || lead.Key == old.Key
 	return lead
 }
 
+func (x *index) findAlone(ctx context.Context, secondKey string, o readopt.Options) Lead {
+	o.Flags |= readopt.BypassL1 | readopt.BypassRedis
+	r := x.GetItem(ctx, secondKey, nil, o)
+	return Lead{hint: erased.As[hint](r.Value), Err: r.Err, Final: r.Err != nil, own: true, recent: true}
+}
+
 func leadOf(r readthrough.Result) Lead {
-	return Lead{hint: erased.As[hint](r.Value), Err: r.Err, Final: r.Source == readthrough.FromOwnLoad}
+	own := r.Source == readthrough.FromOwnLoad
+	final := errs.Failure(r.Err) != nil || own && r.Err != nil
+	return Lead{hint: erased.As[hint](r.Value), Err: r.Err, Final: final, own: own, recent: own}
 }
 
 // drop deletes a hint, and reports whether that has ended within half of the reader's time. It is no invalidation: a

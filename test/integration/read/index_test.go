@@ -184,6 +184,57 @@ func TestIndexDoubtsAFindThatBeganEarlier(t *testing.T) {
 	}
 }
 
+// An item that lacks the address may have lost it just now. That is no other spelling.
+func TestIndexReturnsNoItemThatHasLostItsAddress(t *testing.T) {
+	t.Parallel()
+	for _, address := range []string{"ada", "ADA"} {
+		RunVirtual(t, address+" moves during Find", func(t *testing.T) {
+			ctx, n := t.Context(), openPlainIndexed(t, StartMemory(t))
+			for _, row := range []string{"2 ada", "1 ada", "2 ada"} {
+				var writer sync.WaitGroup
+				writer.Go(func() {
+					time.Sleep(accountQuery / 2)
+					Check(t, n.swap(ctx))
+				})
+				if got, err := n.Get(ctx, address); !strings.HasSuffix(got, " ada") {
+					t.Errorf("the row is %q, %v", got, err)
+				}
+				writer.Wait()
+				n.want(ctx, address, row)
+			}
+		})
+		RunVirtual(t, address+" is read before the invalidation", func(t *testing.T) {
+			ctx, n := t.Context(), openPlainIndexed(t, StartMemory(t))
+			n.want(ctx, "bob", "2 bob")
+			n.db.set("1", "")
+			n.db.set("2", "ada")
+			for range 3 {
+				n.want(ctx, address, "2 ada")
+			}
+		})
+	}
+}
+
+func TestIndexSettlesOnABusySpelling(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		n := openPlainIndexed(t, server)
+		deletionsOfReads := func() int {
+			before := Calls(t, server, "del")
+			var readers sync.WaitGroup
+			for range 300 {
+				readers.Go(func() { n.want(t.Context(), "ADA", "1 ada") })
+				time.Sleep(accountQuery / 7)
+			}
+			readers.Wait()
+			return Calls(t, server, "del") - before
+		}
+		if first, later := deletionsOfReads(), deletionsOfReads(); first > 30 || later > 0 {
+			t.Errorf("300 reads have deleted the hint %d times, and the next 300 reads %d times", first, later)
+		}
+	})
+}
+
 func TestIndexWritesNothingForAKnownSpelling(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		ctx, server := t.Context(), StartMemory(t)
@@ -213,8 +264,8 @@ func TestIndexWritesNothingForAKnownSpelling(t *testing.T) {
 		for range 10 {
 			n.want(ctx, "ADA", "1 ADA")
 		}
-		if finds := n.db.takeFinds(); finds != 2 {
-			t.Errorf("a spelling that an item now lists has caused %d calls of Find, want 2", finds)
+		if finds := n.db.takeFinds(); finds != 1 {
+			t.Errorf("a spelling that an item now lists has caused %d calls of Find, want 1", finds)
 		}
 	})
 }
