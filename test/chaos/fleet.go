@@ -91,7 +91,7 @@ func startFleet(
 	f = newFleet(topology, seed)
 	f.tracking = tracking
 	f.oracle = oracle.New(oracle.Options{
-		Keys: keyCount, Nodes: nodesOf(topology), Retain: retain,
+		Keys: oracleKeys, Nodes: nodesOf(topology), Retain: retain,
 		Sourced:     atSource,
 		OnViolation: onViolation,
 		Sample:      oracle.Sampling{Keys: sampledKeys, Reads: 48, Take: f.orders.Offer},
@@ -325,7 +325,7 @@ func (f *fleet) run(ctx context.Context, rounds []round) error {
 	rig.MustEnd("writers", writers.Wait)
 	stopReading()
 	rig.MustEnd("readers", readers.Wait)
-	return errors.Join(err, requireHits(f.nodes))
+	return errors.Join(err, requireHits(f.nodes), requireCopies(f.nodes))
 }
 
 // doLanes does the faults of a round, and returns when all are healed.

@@ -124,7 +124,10 @@ func (p *picker) class() class {
 }
 
 // atSource reports whether a source is the truth of a key.
-func atSource(key int) bool { return classOf(key) == sourced || classOf(key) == tagged }
+func atSource(key int) bool {
+	isHash := key >= keyCount // see hashes.go
+	return !isHash && (classOf(key) == sourced || classOf(key) == tagged)
+}
 
 // tagOf returns the tag of a tagged key.
 func tagOf(name string) string {

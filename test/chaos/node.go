@@ -60,7 +60,9 @@ type node struct {
 	redis   rueidis.Client        // on the same L1
 	goRedis redis.UniversalClient // so is this one
 	caches  [classes]cache
-	tagged  *nearcache.Tagged[*item] // the one of its class
+
+	hitsOfCopies atomic.Uint64            // see readHash
+	tagged       *nearcache.Tagged[*item] // the one of its class
 
 	// These are set by openViews.
 	mirror  *mirror.Mirror[*item]
@@ -272,6 +274,7 @@ type reading struct {
 	many    bool
 	command bool // by DoCache
 	goRedis bool // by go-redis
+	hashes  bool // by both drop-in clients
 	hottest int  // how many plain keys are read; 0: all of all classes
 }
 
@@ -304,6 +307,7 @@ func (n *node) readings() []reading {
 		{demand: oracle.Fresh, options: []nearcache.ReadOption{nearcache.Fresh()}, readers: 2, burst: 8},
 		// The histories of these are searched for an order.
 		{demand: oracle.Fresh, options: []nearcache.ReadOption{nearcache.Fresh()}, readers: 1, burst: 8, hottest: sampledKeys},
+		{demand: demand, bound: n.promised(), readers: 2, burst: 32, hashes: true},
 	}
 }
 
@@ -312,7 +316,7 @@ func (n *node) read(ctx context.Context, seed uint64, witnesses func(oracle.Dema
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	for kind, reading := range n.readings() {
-		if n.typedOnly() && (reading.command || reading.goRedis) {
+		if n.typedOnly() && (reading.command || reading.goRedis || reading.hashes) {
 			continue
 		}
 		for i := range reading.readers {
@@ -338,6 +342,10 @@ func (n *node) readBurst(ctx context.Context, r reading, pick *picker, w witness
 		}
 		if r.goRedis {
 			n.readByGoRedis(ctx, pick, w)
+			continue
+		}
+		if r.hashes {
+			n.readHash(ctx, pick, w)
 			continue
 		}
 		c := pick.class()

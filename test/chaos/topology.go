@@ -110,7 +110,7 @@ func runTopology(
 	var mu sync.Mutex
 	shown := 0
 	f.oracle = oracle.New(oracle.Options{
-		Keys: keyCount, Nodes: len(topologyBounds), Retain: retain,
+		Keys: oracleKeys, Nodes: len(topologyBounds), Retain: retain,
 		OnViolation: func(v oracle.Violation) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -126,7 +126,7 @@ func runTopology(
 	err = f.run(ctx, duration)
 	views, tooFew := reportViews(f.oracle.Groups(), duration)
 	fmt.Print("\n", views, f.summary(time.Since(began)))
-	return f.violations() == 0, errors.Join(err, tooFew, requireHits(f.writers.nodes))
+	return f.violations() == 0, errors.Join(err, tooFew, requireHits(f.writers.nodes), requireCopies(f.writers.nodes))
 }
 
 func (f *topologyFleet) start(ctx context.Context) error {
@@ -213,6 +213,7 @@ func (f *topologyFleet) run(ctx context.Context, duration time.Duration) error {
 	for i := range uint64(2) {
 		writers.Go(func() { f.write(writing, 100+i, 4*time.Millisecond, f.byOutsider) })
 	}
+	writers.Go(func() { f.write(writing, 111, hashPause, f.writers.writeHash) })
 	writers.Go(func() {
 		// No value expires: moving a key extends its TTL by the time that the move takes.
 		f.write(writing, 110, mirroredPause, func(ctx context.Context, pick *picker) { f.writers.writeMirrored(ctx, pick, 0) })
@@ -274,6 +275,7 @@ func (f *topologyFleet) read(ctx context.Context, n *topologyNode, stream uint64
 		case stream == 2 && !n.typedOnly():
 			for range 64 {
 				n.readByGoRedis(ctx, pick, usual)
+				n.readHash(ctx, pick, usual)
 			}
 		default:
 			for range 128 {

@@ -54,6 +54,7 @@ func (w *writers) run(ctx context.Context, seed uint64) {
 		for i := range uint64(2) {
 			repeat(100+i, 6*time.Millisecond, w.byOutsider)
 		}
+		repeat(111, hashPause, w.writeHash)
 		repeat(110, mirroredPause, func(ctx context.Context, pick *picker) { w.writeMirrored(ctx, pick, time.Second) })
 	}
 	// One writer for each sourced key: a database orders the writes of a record too.
