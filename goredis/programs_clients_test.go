@@ -27,6 +27,8 @@ type programClient struct {
 	publishAndReceive func()
 	buffer            readBuffer
 	close             func()
+
+	newFields int // how many the program has read
 }
 
 // dropInOptions make heartbeats as rare as they can be. The few that remain count against the drop-in client.

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -17,6 +19,7 @@ import (
 	"go.opentelemetry.io/otel/metric/noop"
 
 	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -54,7 +57,10 @@ func (s site) commands(t *testing.T) (total int64) {
 	return total
 }
 
-type programCost struct{ roundTrips, commands int64 }
+type programCost struct {
+	roundTrips, commands int64
+	copied               bool // L1 has copied a hash, perhaps in the warm-up
+}
 
 // measure runs a program on a new client, and returns its cost after the warm-up. A plain client needs none.
 func (s site) measure(t *testing.T, p program, dropIn bool) programCost {
@@ -74,7 +80,7 @@ func (s site) measure(t *testing.T, p program, dropIn bool) programCost {
 	if lone := m.loneDeletes.Load(); lone > 0 {
 		t.Errorf("%d pipelines of GET and DEL have reached Redis without their GET", lone)
 	}
-	cost := programCost{m.roundTrips.Load() - roundTrips, s.commands(t) - commands}
+	cost := programCost{m.roundTrips.Load() - roundTrips, s.commands(t) - commands, m.scanned.Load()}
 	if dropIn {
 		p.runWithTimeouts(t, c, m, s.admin)
 	}
@@ -82,10 +88,11 @@ func (s site) measure(t *testing.T, p program, dropIn bool) programCost {
 }
 
 // A meter counts the round trips that a program waits for. Those are all on its data connections, and two for each fence
-// that runs with the program's context.
+// that runs with the program's context. No read waits for the copy of a hash, so only its commands count.
 type meter struct {
 	stall       atomic.Pointer[stall]
 	roundTrips  atomic.Int64
+	scanned     atomic.Bool
 	loneDeletes atomic.Int64 // writes to a connection that have a DEL but no GET; programs send no such pipeline
 }
 
@@ -114,12 +121,45 @@ func (c *meteredConn) Write(data []byte) (int, error) {
 	if hasCommand(data, "DEL") && !hasCommand(data, "GET") {
 		c.meter.loneDeletes.Add(1)
 	}
+	if bytes.Contains(data, []byte("\r\nHSCAN\r\n")) {
+		c.meter.scanned.Store(true)
+	}
+	if onlyCopies(data) {
+		return c.Conn.Write(data)
+	}
 	isPing := string(data) == "*1\r\n$4\r\nPING\r\n"
 	waited := c.waiting.Swap(true)
 	if !waited && !isPing && !c.tracks.Load() {
 		c.meter.roundTrips.Add(1)
 	}
 	return c.Conn.Write(data)
+}
+
+// commandName matches the beginning of a command. No key, field or value of a program contains such text.
+var commandName = regexp.MustCompile(`\*\d+\r\n\$\d+\r\n([A-Za-z_]+)\r\n`)
+
+// onlyCopies reports whether data has commands, and all are among those that copy a hash. A fill sends some of them too,
+// but together with the program's read.
+func onlyCopies(data []byte) bool {
+	names := commandName.FindAllSubmatch(data, -1)
+	isOther := func(match [][]byte) bool {
+		return !slices.Contains([]string{"MEMORY", "HLEN", "PTTL", "HSCAN", "HPTTL"}, string(match[1]))
+	}
+	return len(names) > 0 && !slices.ContainsFunc(names, isOther)
+}
+
+func TestMeterSkipsOnlyCopies(t *testing.T) {
+	for commands, want := range map[string]bool{
+		"MEMORY HLEN PTTL": true, "HSCAN": true, "HPTTL": true, "PTTL HPTTL HGET": false, "HSCAN GET": false, "": false,
+	} {
+		var data []byte
+		for name := range strings.FieldsSeq(commands) {
+			data = resp.AppendCommand(data, name, "test:k")
+		}
+		if got := onlyCopies(data); got != want {
+			t.Errorf("%q: %t", commands, got)
+		}
+	}
 }
 
 // hasCommand reports whether data has a command on one of the program's values, in upper or lower case.

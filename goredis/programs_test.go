@@ -20,10 +20,12 @@ import (
 
 var (
 	firstProgram = flag.Uint64("program", 1, "the seed of the first generated program")
-	programCount = flag.Uint64("programs", 8, "how many generated programs to run")
+	programCount = flag.Uint64("programs", usualPrograms, "how many generated programs to run")
 )
 
 const (
+	usualPrograms = 8
+
 	maxRoundTrips = 1.05 // against the plain client
 	maxCommands   = 1.3
 
@@ -40,6 +42,7 @@ const (
 	getInPipeline
 	getHash
 	getField
+	getNewField
 	setValue
 	setField
 	takeLock
@@ -50,7 +53,8 @@ const (
 )
 
 var actionNames = [actions]string{
-	"GET", "EXISTS+GET", "MGET", "pipeline", "HGETALL", "HGET", "SET", "HSET", "lock", "pop", "message", "GET+DEL",
+	"GET", "EXISTS+GET", "MGET", "pipeline", "HGETALL", "HGET", "new HGET",
+	"SET", "HSET", "lock", "pop", "message", "GET+DEL",
 }
 
 // A program repeats one request, whose steps choose their keys at random.
@@ -177,6 +181,9 @@ func (p program) step(c *programClient, a action, item int, choose func() int, v
 		c.read("HGETALL", hashKey(item))
 	case getField:
 		c.read("HGET", hashKey(item), strconv.Itoa(choose()%p.fields))
+	case getNewField: // only a copy of the hash can answer it
+		c.newFields++
+		c.read("HGET", hashKey(item), "new:"+strconv.Itoa(c.newFields))
 	case setValue:
 		c.send("SET", key, value)
 	case setField:
@@ -197,6 +204,7 @@ func TestGeneratedPrograms(t *testing.T) {
 	single := newSite(t, redistest.Start(t, redistest.Config{}))
 	cluster := newSite(t, redistest.StartCluster(t, redistest.ClusterConfig{Replicas: -1}).Nodes()...)
 	var mostTrips, mostCommands, sumTrips, sumCommands float64
+	withCopies := 0
 	for seed := *firstProgram; seed < *firstProgram+*programCount; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			p, site := generateProgram(seed), single
@@ -212,9 +220,16 @@ func TestGeneratedPrograms(t *testing.T) {
 				report = t.Errorf
 			}
 			report("round trips %.2f×, commands %.2f×: %v", trips, commands, p)
+			if dropIn.copied {
+				withCopies++
+			}
 			mostTrips, mostCommands = max(mostTrips, trips), max(mostCommands, commands)
 			sumTrips, sumCommands = sumTrips+trips, sumCommands+commands
 		})
+	}
+	t.Logf("%d programs have made L1 copy a hash", withCopies)
+	if *firstProgram == 1 && *programCount >= usualPrograms && withCopies == 0 {
+		t.Error("the programs show nothing about copies")
 	}
 	count := float64(*programCount)
 	t.Logf("%d programs against the plain client: round trips at most %.2f×, on average %.2f×; "+
