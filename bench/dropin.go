@@ -95,7 +95,7 @@ func dropIns(ctx context.Context, server *redistest.Server, rounds int) (rows []
 	}
 	times := race([]contender{{"plain", locked(plain)}, {"attached", locked(attached)}}, 2, rounds)
 	rows = append(rows, untargeted("HGETALL of it after a lock: throughput, against plain go-redis", ratio(times["plain"], times["attached"])))
-	for _, measure := range []func(context.Context, *redistest.Server, *redis.Client) ([]row, error){readOnce, scripted, hitShares} {
+	for _, measure := range []func(context.Context, *redistest.Server, *redis.Client) ([]row, error){readOnce, scripted, hitShares, partShares} {
 		more, err := measure(ctx, server, plain)
 		if err != nil {
 			return nil, err
