@@ -7,10 +7,8 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/flight"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
-	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/reqctx"
 )
 
@@ -35,11 +33,14 @@ func (r Reloader) Refresh(
 	if origin != nil {
 		reading = loadcall.Outside(ctx)
 	}
-	return lists.Map(p.Run(reading, pl, keys), func(f *flight.Flight) time.Duration {
+	flights, pauses := p.Run(reading, pl, keys), make([]time.Duration, len(keys))
+	for i := range keys {
+		f := flights.At(i)
 		if ctx.Err() != nil || f.Published.Stored {
-			return 0
+			continue
 		}
 		ttl := cmp.Or(max(f.Reply.TTL, 0), p.Expiry.TTL)
-		return min(max(min(ttl, p.Expiry.RefreshWindow(ttl))/4, time.Millisecond), p.LeaseTTL())
-	})
+		pauses[i] = min(max(min(ttl, p.Expiry.RefreshWindow(ttl))/4, time.Millisecond), p.LeaseTTL())
+	}
+	return pauses
 }

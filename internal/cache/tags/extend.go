@@ -34,7 +34,7 @@ func (e Extender) Extend(
 	}
 	var due []int
 	for i, key := range keys {
-		o := &flights[i].Published
+		o := &flights.At(i).Published
 		if o.Err == nil && p.L1.Due(key, o.Reply) && p.Node.Remote.AllowWrites(p.Keys.Prefix, key) == nil {
 			due = append(due, i)
 		}
@@ -47,7 +47,7 @@ func (e Extender) Extend(
 			extended = append(extended, full[n])
 			pauses[due[n]] = 0
 			// A node does not receive its own announcements from the bus, so evict the key here.
-			p.View.Invalidate(flights[due[n]].Key, localcache.Local)
+			p.View.Invalidate(flights.At(due[n]).Key, localcache.Local)
 		}
 	}
 	if len(extended) > 0 {

@@ -1,6 +1,7 @@
 package flight
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -44,7 +45,7 @@ func (d *Driver) DriveAside(flights []*Flight, fetched chan<- struct{}) {
 
 // fetch asks Redis for the flights' keys. Most misses of L1 find their item there, and end on the caller's goroutine.
 func (d *Driver) fetch(ctx context.Context, flights []*Flight) {
-	if replied := d.fetcher.Fetch(ctx, fetchesOf(flights)); replied {
+	if replied := d.fetcher.Fetch(ctx, new(fetchRoom).fetchesOf(flights)); replied {
 		d.resolve(ctx, flights)
 	} else {
 		d.enqueue(flights) // the keys were just deleted
@@ -110,31 +111,30 @@ func (d *Driver) loadAndStore(ctx context.Context, flights []*Flight) {
 
 // claim takes the right to load each flight's key in this process. A flight whose key is already claimed waits for that
 // load, and gets no attempt.
-func (d *Driver) claim(ctx context.Context, flights []*Flight) (call loaderCall) {
+func (d *Driver) claim(ctx context.Context, flights []*Flight) loaderCall {
+	call := newLoaderCall(flights)
+	var first *Flight // of those with a claim
 	var waits []loadWait
-	for _, f := range flights {
+	for i, f := range flights {
 		if d.skipLoad(ctx, f) {
 			continue
 		}
 		if d.plan.Rules.Private() { // [NoStore]
-			call.add(f, nil)
+			call.addAttempt(i, nil)
 			continue
 		}
-		first := f
-		if len(call.flights) > 0 {
-			first = call.flights[0]
-		}
-		result := board.SharedResult{Status: &f.Status, Call: &first.Flight}
+		result := board.SharedResult{Status: &f.Status, Call: &cmp.Or(first, f).Flight}
 		running, claimed := d.Board.Loads.Claim(d.claimKey(f), f.Span, result)
 		if !claimed {
 			waits = append(waits, loadWait{f, running})
 			continue
 		}
 		f.BlockOn(&running.Claim)
-		call.add(f, running)
+		call.addAttempt(i, running)
+		first = cmp.Or(first, f)
 	}
 	d.awaitLoads(waits)
-	return call
+	return call.keep(func(_ *Flight, a *store.Attempt) bool { return a != nil })
 }
 
 // lease takes the right to load among all nodes, and returns the flights that go on to the loader, with or without a
@@ -241,7 +241,7 @@ func (d *Driver) refetch(ctx context.Context, f *Flight) {
 func (d *Driver) fetchLater(flights []*Flight) {
 	d.AddReader()
 	d.detach(flights, func(ctx context.Context) {
-		d.fetcher.Repeat(ctx, fetchesOf(flights))
+		d.fetcher.Repeat(ctx, new(fetchRoom).fetchesOf(flights))
 		d.resolve(ctx, flights)
 	})
 }

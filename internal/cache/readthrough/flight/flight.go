@@ -1,6 +1,7 @@
 package flight
 
 import (
+	"slices"
 	"sync/atomic"
 
 	"go.opentelemetry.io/otel/trace"
@@ -45,9 +46,12 @@ type Flight struct {
 	supersedes *board.StoredValue // share.go; with NoMarkers, the stored value that the load replaces
 }
 
-// fetchesOf returns the flights' fetches. It is inlined, so that the result for one flight stays on the stack.
-func fetchesOf(flights []*Flight) []*fetch.Fetch {
-	fetches := make([]*fetch.Fetch, len(flights))
+// A fetchRoom keeps the list of a usual batch's fetches on the stack.
+type fetchRoom [32]*fetch.Fetch
+
+// fetchesOf returns the flights' fetches. It allocates only if they do not fit into the room.
+func (r *fetchRoom) fetchesOf(flights []*Flight) []*fetch.Fetch {
+	fetches := slices.Grow(r[:0], len(flights))[:len(flights)]
 	for i, f := range flights {
 		fetches[i] = &f.Fetch
 	}

@@ -12,11 +12,12 @@ type Delayed struct {
 	Short  board.ShortHedge // zero for an ordinary hedged load
 }
 
-// Hedge queues a hedged load beside each delayed flight, and returns the new flights. beganAt is the Board.Clock when
-// their reader began.
-func (d *Driver) Hedge(delayed []Delayed, beganAt uint64) []*Flight {
-	flights, memory := make([]*Flight, len(delayed)), make([]Flight, len(delayed))
-	for i, wanted := range delayed {
+// Hedge queues a hedged load beside each of count delayed flights, and returns the new flights. beganAt is the
+// Board.Clock when their reader began.
+func (d *Driver) Hedge(count int, delayed func(i int) Delayed, beganAt uint64) []*Flight {
+	flights, memory := make([]*Flight, count), make([]Flight, count)
+	for i := range count {
+		wanted := delayed(i)
 		original, f := wanted.Flight, &memory[i]
 		f.Span, f.beganAt, f.short = d.Span, beganAt, wanted.Short
 		f.original = &original.Status

@@ -13,10 +13,15 @@ type loaderCall struct {
 	attempts []*store.Attempt
 }
 
-// add gives a flight an attempt. claimed is nil for a private load.
-func (c *loaderCall) add(f *Flight, claimed *board.Claim) {
-	a := &store.Attempt{Fetch: &f.Fetch, Claim: claimed, Original: f.original, Supersedes: f.supersedes}
-	c.flights, c.attempts = append(c.flights, f), append(c.attempts, a)
+// newLoaderCall returns a call whose flights have no attempts yet. It shares the slice, and never changes it.
+func newLoaderCall(flights []*Flight) loaderCall {
+	return loaderCall{flights, make([]*store.Attempt, len(flights))}
+}
+
+// addAttempt gives the flight at an index its attempt. claimed is nil for a private load.
+func (c loaderCall) addAttempt(i int, claimed *board.Claim) {
+	f := c.flights[i]
+	c.attempts[i] = &store.Attempt{Fetch: &f.Fetch, Claim: claimed, Original: f.original, Supersedes: f.supersedes}
 }
 
 // keep calls goesOn once for each flight, in order, and returns those for which it reports true. Usually that is all of

@@ -11,9 +11,10 @@ import (
 func TestKeepLeavesItsCallUnchanged(t *testing.T) {
 	t.Parallel()
 	const size = 4
-	var call loaderCall
-	for range size {
-		call.add(new(Flight), nil)
+	call := newLoaderCall(make([]*Flight, size))
+	for i := range size {
+		call.flights[i] = new(Flight)
+		call.addAttempt(i, nil)
 	}
 	original := loaderCall{slices.Clone(call.flights), slices.Clone(call.attempts)}
 	for stayers := range 1 << size {

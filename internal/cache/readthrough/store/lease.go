@@ -129,8 +129,8 @@ func (st *Storer) beforeLeases(ctx context.Context, attempts []*Attempt, refuse 
 	}
 	// A lease may replace a value of another Config.Version. That value is stored again together with the result, and
 	// must not outlive its old TTL. That TTL is unknown if the key has changed during the fetch.
-	lacksTTL := func(f *fetch.Fetch) bool { return f.Reply.State == l2.Held && f.Reply.TTL == 0 }
-	st.fetcher.FetchTTLs(ctx, lists.Filter(fetchesOfAttempts(wanted), lacksTTL))
+	lacksTTL := func(a *Attempt) bool { return a.Reply.State == l2.Held && a.Reply.TTL == 0 }
+	st.fetcher.FetchTTLs(ctx, fetchesOfAttempts(lists.Filter(wanted, lacksTTL)))
 	return wanted
 }
 
