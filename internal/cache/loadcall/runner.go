@@ -16,13 +16,14 @@ import (
 
 // A Runner makes the loader calls of one cache.
 type Runner struct {
-	Slots   *Limiter
+	Slots   *Limiter // ownSlots, unless the runner shares those of another cache
 	Readers ReaderCounts
 
 	Abandoned atomic.Uint64 // calls that have outlasted their grace
 	Stuck     atomic.Int64  // those that still run
 
 	config   Config
+	ownSlots Limiter
 	stuckLog ratelimit.Limit
 }
 
@@ -70,7 +71,8 @@ var Compute = &Kind{
 // Init must come before any other use of the runner.
 func (r *Runner) Init(config Config) {
 	r.config = config
-	r.Slots = cmp.Or(config.SharedSlots, &Limiter{Max: config.MaxConcurrent})
+	r.ownSlots.Max = config.MaxConcurrent
+	r.Slots = cmp.Or(config.SharedSlots, &r.ownSlots)
 	r.Readers.shedder = shedder{limit: config.MaxOrphans, slots: r.Slots}
 	config.Contexts.OnScoped = func() {
 		r.warn("nearcache: a nested load has made this cache request-scoped, so all its loads now end with their " +

@@ -65,7 +65,7 @@ func OpenIndex(
 		Name: prefix, Prefix: prefix, NotFound: notFound,
 		Values: ValuesOf[hint](nil, nil, nil), Load: x.loader(hint{}),
 		TTL: p.Expiry.TTL, LoadTimeout: p.LoadTimeout, MaxOrphanedLoads: p.MaxOrphanedLoads, slots: p.Runner.Slots,
-		RequestScoped: items.requestScoped, CacheInTransaction: p.CacheInTransaction, FailSafe: items.failSafe,
+		RequestScoped: items.requestScoped, CacheInTransaction: p.CacheInTransaction, FailSafe: items.failSafe(),
 	})
 	if err != nil {
 		return nil, err
