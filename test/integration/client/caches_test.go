@@ -11,8 +11,10 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"unsafe"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/flight"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
@@ -172,6 +174,29 @@ func TestManyCachesAreSmall(t *testing.T) {
 	}
 	if left := client.Stats().Local.Bytes - bookedBefore; left != 0 {
 		t.Errorf("%d bytes are still booked when all are closed", left)
+	}
+}
+
+// The first miss makes the environments of its stages, which the budget counts until Close.
+func TestFirstMissIsBooked(t *testing.T) {
+	t.Parallel()
+	client := Open(t, OptionsFor(redistest.Start(t, redistest.Config{})))
+	booked := func() int64 { return client.Stats().Local.Bytes }
+	empty := booked()
+	cache, err := nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: Prefix})
+	Check(t, err)
+	idle := booked()
+	for range 2 {
+		if _, err := cache.Get(t.Context(), "1", nearcache.NoStore); !errors.Is(err, nearcache.ErrNotFound) {
+			t.Fatalf("got %v", err)
+		}
+		if grown, want := booked()-idle, int64(unsafe.Sizeof(flight.Env{})); grown != want {
+			t.Errorf("misses have booked %d bytes, want %d", grown, want)
+		}
+	}
+	Check(t, cache.Close(t.Context()))
+	if left := booked() - empty; left != 0 {
+		t.Errorf("%d bytes are still booked after Close", left)
 	}
 }
 
