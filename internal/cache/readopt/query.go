@@ -33,7 +33,7 @@ const (
 	Recorded   // the read is an input of a derived value
 	Untracked  // Redis sends no invalidations for the cache
 	Closed     // the cache is closing
-	Sampled    // Hooks.Samplers is not empty
+	Sampled    // Pipeline.Samplers is not empty, or the node watches for modified values
 	Subscribed // somebody receives the cache's events
 	Watched    // an operator records the node's activity
 

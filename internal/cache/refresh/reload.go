@@ -16,8 +16,8 @@ import (
 type Reloader struct{ Reads *readthrough.Pipeline }
 
 // Refresh reloads the items that are close to their expiry in Redis, unless another node wins the right to do so: see
-// refreshLock. For each key it returns how long to pause before the next try, which is 0 if it has stored a new value.
-// origin is nil if ctx belongs to a reader that waits for the refresh.
+// store.RefreshStrategy. For each key it returns how long to pause before the next try, which is 0 if it has stored a
+// new value. origin is nil if ctx belongs to a reader that waits for the refresh.
 func (r Reloader) Refresh(
 	ctx context.Context, origin *reqctx.Request, keys []string, own spec.OwnLoader,
 ) (pauses []time.Duration) {

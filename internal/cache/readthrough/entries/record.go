@@ -15,9 +15,8 @@ type Record struct {
 	Missing bool
 
 	// L1Only marks a record for which Redis may never send an invalidation. It is a loaded result that Redis did not
-	// store (see cacheL1Only). With Missing, it is a missing key that Redis does not track (see
-	// fetch/keytracking.go).
-	// In both cases, the field at is when the load or fetch began.
+	// store (see store/outage.go). With Missing, it is a missing key that Redis does not track (see
+	// fetch/keytracking.go). In both cases, At is when the load or fetch began.
 	L1Only bool
 
 	LastTouch uint32             // see touch.Reporter; atomic once the record is in L1

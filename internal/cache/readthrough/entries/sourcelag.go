@@ -12,7 +12,7 @@ import (
 // the old row from a database replica, so its result must not be cached.
 //
 // The marks take a share of L1's memory. When that share is full, the older half is forgotten. Every key then counts as
-// changed at the time of the last forgotten mark. The exported methods may be called on nil.
+// changed at the time of the last forgotten mark. The exported methods except EndOfAll may be called on nil.
 type LagMarks struct {
 	lag  time.Duration
 	half int // how many keys each map holds

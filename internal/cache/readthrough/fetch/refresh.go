@@ -3,7 +3,8 @@ package fetch
 import "github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
 
 // refreshFetched starts a background refresh if a fetched value is already close to its expiry. Background reads start
-// none, except in the cache of tag generations. A refresh that must run inside the call is left to appendFetched.
+// none, except in the cache of tag generations. A refresh that must run inside the call is left to the reader:
+// see appendFetched in readthrough/refresh.go.
 func (fr *Fetcher) refreshFetched(f *Fetch) {
 	// The refill after a reconnect has no reader, but must extend the TTLs of tag generations too. With per-key
 	// tracking, Redis remembers each node that has fetched a key until the key is written. Extending the TTL is such a

@@ -32,7 +32,8 @@ type Outcome struct {
 	Stored   bool   // Redis accepted the loaded value
 	InTx     bool   // the loader has used its caller's transaction
 
-	// Private is the result behind ErrDropped, if only the reader whose loader has run may get it: see keepPrivate.
+	// Private is the result behind ErrDropped, if only the reader whose loader has run may get it: see
+	// flight/uncommitted.go.
 	Private *Outcome
 
 	// Reloadable means that the result was fit for Redis, or that a write has ended the load's lease. Otherwise another
@@ -48,7 +49,7 @@ func (o *Outcome) Doubtful() bool {
 	return o.Failure.Foreign.Is() && errors.Is(o.Err, context.DeadlineExceeded)
 }
 
-// A Failure tells the readers of a flight whether its error concerns them too: see decideRetry.
+// A Failure tells the readers of a flight whether its error concerns them too: see readthrough/retry.go.
 type Failure struct {
 	Kind FailureKind
 

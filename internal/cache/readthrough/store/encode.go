@@ -24,7 +24,7 @@ func (st *Storer) Encode(a *Attempt) (result encoded) {
 	if a.Outcome.Stale != nil {
 		st.Rejections.Note(a.Key, "its loader read a stale value: "+a.Outcome.Stale.Reason.Error())
 		if st.plan.Rules.NeedsLease() || st.plan.Raw {
-			// The loader has not failed, so FailSafe.RetryAfter must not apply. The field stale ensures that.
+			// The loader has not failed, so FailSafe.RetryAfter must not apply. Outcome.Stale ensures that.
 			a.Outcome = plan.Outcome{Err: st.StaleInput(a.Outcome.Stale), Stale: a.Outcome.Stale}
 		}
 	}
@@ -95,7 +95,8 @@ func (st *Storer) remoteForm(a *Attempt, old *l2.Reply) (data []byte, ttl time.D
 	return data, ttl
 }
 
-// absenceTTL returns the TTL of a not-found result in Redis. A shortened TTL looks like age to isRestoredAbsence.
+// absenceTTL returns the TTL of a not-found result in Redis. A shortened TTL looks like age to the fetch: see
+// isRestoredAbsence in fetch/stamps.go.
 func (st *Storer) absenceTTL(a *Attempt, old *l2.Reply) time.Duration {
 	ttl := st.Expiry.Absent(a.encoded.entry)
 	if ttl < st.Expiry.NegativeTTL {

@@ -81,7 +81,7 @@ func (st *Storer) cacheHedges(_ context.Context, attempts []*Attempt) {
 func (st *Storer) cacheHedge(a *Attempt) {
 	cache := func() bool { return st.cacheL1Only(a) }
 	if a.Original != nil && a.encoded.ok && a.Original.CacheWhileAtLease(st.plan.Reader, cache) {
-		st.Board.Waiters.Wake(a.Key) // the original flight wakes and takes the cached result: see endWithL1Only
+		st.Board.Waiters.Wake(a.Key) // the original flight wakes and takes the cached result: see flight/share.go
 		return
 	}
 	staysInOrder := errs.Failure(a.Outcome.Err) != nil ||

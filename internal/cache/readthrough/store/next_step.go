@@ -29,7 +29,7 @@ type leaseInput struct {
 	refused    bool // Redis is reachable, but refuses writes
 	skipped    fetch.Skipped
 	cutOff     bool // the context of the lease has ended
-	joinsBatch bool // see joinsBatchUnleased
+	joinsBatch bool // see flight/batch_linger.go
 	shared     bool // see Rules.Shared
 }
 
