@@ -31,14 +31,18 @@ type Runner struct {
 type Config struct {
 	*Kind
 	*settings.Settings
-	Cache         string
-	Timeout       time.Duration
+	Cache     string
+	Timeout   time.Duration
+	Contexts  *reqctx.Keys
+	Panicked  func(function string, ending *usercode.Ending) error
+	KeepAlive func() (next localcache.Instant) // see Job.KeepAliveAt
+}
+
+// Limits say how many calls may run. They are no part of Config, so that an idle cache holds no copies of them.
+type Limits struct {
 	MaxConcurrent int      // 0 means no limit
 	SharedSlots   *Limiter // those of another cache, in place of MaxConcurrent; may be nil
 	MaxOrphans    int
-	Contexts      *reqctx.Keys
-	Panicked      func(function string, ending *usercode.Ending) error
-	KeepAlive     func() (next localcache.Instant) // see Job.KeepAliveAt
 }
 
 // A Kind has what differs between the calls of a loader and those of a Compute.
@@ -69,16 +73,19 @@ var Compute = &Kind{
 }
 
 // Init must come before any other use of the runner.
-func (r *Runner) Init(config Config) {
+func (r *Runner) Init(config Config, limits Limits) {
 	r.config = config
-	r.ownSlots.Max = config.MaxConcurrent
-	r.Slots = cmp.Or(config.SharedSlots, &r.ownSlots)
-	r.Readers.shedder = shedder{limit: config.MaxOrphans, slots: r.Slots}
+	r.ownSlots.Max = limits.MaxConcurrent
+	r.Slots = cmp.Or(limits.SharedSlots, &r.ownSlots)
+	r.Readers.shedder = shedder{limit: limits.MaxOrphans, slots: r.Slots}
 	config.Contexts.OnScoped = func() {
 		r.warn("nearcache: a nested load has made this cache request-scoped, so all its loads now end with their " +
 			"callers: to avoid that, read no cache with Config.RequestScoped in its loader")
 	}
 }
+
+// MaxOrphans returns Limits.MaxOrphans.
+func (r *Runner) MaxOrphans() int { return r.Readers.shedder.limit }
 
 // advise logs what the shedder has found out about the limit of orphans.
 func (r *Runner) advise(a advice) {

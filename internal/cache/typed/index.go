@@ -64,7 +64,7 @@ func OpenIndex(
 	core, err := open(Config{
 		Name: prefix, Prefix: prefix, NotFound: notFound,
 		Values: ValuesOf[hint](nil, nil, nil), Load: x.loader(hint{}),
-		TTL: p.Expiry.TTL, LoadTimeout: p.LoadTimeout, MaxOrphanedLoads: p.MaxOrphanedLoads, slotsOf: of,
+		TTL: p.Expiry.TTL, LoadTimeout: p.LoadTimeout, MaxOrphanedLoads: p.Runner.MaxOrphans(), slotsOf: of,
 		RequestScoped: items.requestScoped, CacheInTransaction: p.CacheInTransaction, FailSafe: items.failSafe(),
 	})
 	if err != nil {

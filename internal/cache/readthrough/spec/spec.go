@@ -26,6 +26,7 @@ type Spec struct {
 	LoadMany               BatchLoader
 	LoadPerCall, NoMarkers bool
 	CacheInTransaction     bool
+	TraceKeys              bool
 	LoadTimeout, SourceLag time.Duration
 	DegradedTTL            time.Duration
 
