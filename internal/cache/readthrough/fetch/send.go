@@ -111,7 +111,16 @@ func (fr *Fetcher) FetchTTLs(ctx context.Context, fetches []*Fetch) {
 
 // Addresses returns the Redis key and the server of each fetch.
 func (fr *Fetcher) Addresses(fetches []*Fetch) (keys []string, from []*servers.Server) {
-	keys, from = make([]string, len(fetches)), make([]*servers.Server, len(fetches))
+	const few = 4
+	if n := len(fetches); n <= few { // both lists escape through the interface Redis, so let them share an allocation
+		var both struct {
+			keys [few]string
+			from [few]*servers.Server
+		}
+		keys, from = both.keys[:n:n], both.from[:n:n]
+	} else {
+		keys, from = make([]string, n), make([]*servers.Server, n)
+	}
 	for i, f := range fetches {
 		keys[i], from[i] = fr.Keys.Full(f.ItemKey), f.From
 	}
