@@ -24,11 +24,13 @@ func (c *Client) checkLiteral(prefix string) error {
 	return nil
 }
 
-// checkForgotten returns an error if a key of Forget is a pattern.
+// checkForgotten returns an error if a key of Forget may be a pattern. Forget returns it only if all erasing has
+// succeeded. Whether the key exists cannot decide, because an item that is meant literally need not be cached.
 func (c *Client) checkForgotten(key string) error {
 	if c.hasWildcard(key) {
-		return fmt.Errorf("%w: a key of Forget is not a pattern, so its * matches only itself: "+
-			"name each key, or use InvalidatePrefix", errs.ErrInvalidKey)
+		return fmt.Errorf("%w: a key of Forget is not a pattern, so only the item with that very key is erased: "+
+			"if the * is meant literally, that is done, so do not call Forget again; "+
+			"otherwise name each key, or pass the part before the * to InvalidatePrefix", errs.ErrInvalidKey)
 	}
 	return nil
 }

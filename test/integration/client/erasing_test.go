@@ -3,8 +3,10 @@ package client_test
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -98,7 +100,7 @@ func TestForgetFailsForAPatternAndErasesItsKeys(t *testing.T) {
 		for _, key := range []string{"42:*", "*:address", "*"} {
 			Check(t, cache.SetMany(t.Context(), map[string]string{key: "meant literally", "7": "v"}))
 			err := client.Forget(t.Context(), Prefix+key, Prefix+"7")
-			wantInvalidKey(t, err, "not a pattern", "InvalidatePrefix")
+			wantInvalidKey(t, err, "not a pattern", "do not call Forget again", "before the * to InvalidatePrefix")
 			if failures := KeyErrorsOf(t, err); len(failures) != 1 || failures[Prefix+key] == nil {
 				t.Errorf("the failures are %v, want only that of %q", failures, key)
 			}
@@ -106,6 +108,27 @@ func TestForgetFailsForAPatternAndErasesItsKeys(t *testing.T) {
 			wantAbsent(t, cache, "7")
 		}
 		wantWarnings(t, logs)
+	})
+}
+
+// A program that retries until it gets nil or ErrInvalidKey must not stop before its item is erased.
+func TestForgetReportsAStarOnlyAfterErasing(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		client, server, _ := openUnlisted(t, nil)
+		cache := cacheAt(t, client, "perm:")
+		Check(t, cache.Set(t.Context(), "alice:*:read", "yes"))
+		server.Route.Refuse(memory.All)
+		server.Route.Cut(memory.All)
+		err := client.Forget(t.Context(), "perm:alice:*:read")
+		if err == nil || errors.Is(err, nearcache.ErrInvalidKey) {
+			t.Errorf("during an outage: %v", err)
+		}
+		server.Route.Refuse(memory.None)
+		time.Sleep(time.Minute)
+		wantInvalidKey(t, client.Forget(t.Context(), "perm:alice:*:read"), "meant literally")
+		if value, ok := Stored(t, server, "perm:alice:*:read"); ok {
+			t.Errorf("Redis holds %q", value)
+		}
 	})
 }
 
