@@ -46,17 +46,24 @@ func (c *Client) hasWildcard(key string) bool {
 	})
 }
 
-// checkEmptying returns an error if prefix is that of a cache, and also covers a cache that cannot load its items. The
-// caller then means the first cache, and would erase the only copies of the second. Any other prefix, such as a
-// tenant's, means all caches under it.
+// checkEmptying returns an error if prefix is that of a cache, with or without its separator, and that cache's prefix
+// also covers a cache that cannot load its items. The caller then means the first cache, and would erase the only
+// copies of the second. Any other prefix, such as a tenant's, means all caches under it.
 func (c *Client) checkEmptying(prefix string) error {
 	caches := c.userCaches()
 	outer := slices.IndexFunc(caches, func(cache *Cache) bool { return cache.userPrefix == prefix })
+	if outer < 0 {
+		outer = slices.IndexFunc(caches, func(cache *Cache) bool {
+			rest, isUnder := strings.CutPrefix(cache.userPrefix, prefix)
+			return isUnder && len(rest) == 1 && !keycodec.LacksSeparator(rest)
+		})
+	}
 	if outer < 0 || c.Node.NoRedis { // without Redis, L1 holds only copies
 		return nil
 	}
+	meant := caches[outer].userPrefix
 	for _, inner := range caches {
-		isInside := inner.userPrefix != prefix && strings.HasPrefix(inner.userPrefix, prefix)
+		isInside := inner.userPrefix != meant && strings.HasPrefix(inner.userPrefix, meant)
 		if isInside && !inner.entry.LoaderInfo.Reloads {
 			return fmt.Errorf("%w: the prefix of the cache %q also covers the cache %q, whose Config has no loader, "+
 				"so InvalidatePrefix could erase its only copies: call Clear on each cache that you mean",

@@ -36,6 +36,7 @@ func TestInvalidatePrefixOfACacheSparesOnlyCopies(t *testing.T) {
 		Check(t, errorOf(inner.GetFunc(t.Context(), "guest", FromSource))) // that may be a default, and no reload
 		Check(t, inner.Set(t.Context(), "7", "ada"))
 		wantInvalidKey(t, client.InvalidatePrefix(t.Context(), users.Prefix), `"users"`, `"logins"`, "Clear")
+		wantInvalidKey(t, client.InvalidatePrefix(t.Context(), Prefix+"user"), `"users"`, `"logins"`, "Clear")
 		Check(t, errorOf(outer.Clear(t.Context(), nearcache.BulkOptions{})))
 		Want(t, inner, "7", "ada", nearcache.Fresh())
 	})
@@ -53,7 +54,7 @@ func TestInvalidatePrefixOfACacheSparesOnlyCopies(t *testing.T) {
 		client, _, _ := openLogged(t, nil)
 		NewCache(t, client, users)
 		inner := NewCache(t, client, logins)
-		for _, prefix := range []string{Prefix, logins.Prefix, logins.Prefix + "7"} {
+		for _, prefix := range []string{Prefix, Prefix + "user:login", logins.Prefix, logins.Prefix + "7"} {
 			Check(t, inner.Set(t.Context(), "7", "ada"))
 			Check(t, client.InvalidatePrefix(t.Context(), prefix))
 			wantAbsent(t, inner, "7")
