@@ -9,7 +9,9 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 )
 
 // readPaths returns the ways to read "test:k" with a context, whether or not the hook gets that context.
@@ -90,6 +92,44 @@ func TestGoRedisHandlerKeepsUp(t *testing.T) {
 				if lag := time.Duration(lag.Load()); handled.Load() != messages || lag > 20*time.Millisecond {
 					b.Errorf("%d messages were handled, up to %v late", handled.Load(), lag)
 				}
+			})
+		})
+	}
+}
+
+// The node has not noticed the hang when the read fails. Other reads are hits until then.
+func TestGoRedisHandlerGetsAStaleValueWhenRedisBeginsToHang(t *testing.T) {
+	paths := readPaths()
+	delete(paths, "AsyncAutoPipeline") // go-redis copies the error of its other command to the whole batch
+	paths["GetRange"] = func(b bubble, reader context.Context) *redis.StringCmd {
+		return b.rdb.GetRange(reader, "test:k", 0, -1)
+	}
+	for path, read := range paths {
+		t.Run(path, func(t *testing.T) {
+			inBubble(t, func(b bubble) {
+				options := b.options()
+				options.ReadTimeout, options.MaxRetries = 100*time.Millisecond, -1
+				b.rdb = redis.NewClient(options)
+				b.Cleanup(func() { _ = b.rdb.Close() })
+				b.near = attachWith(b, b.rdb, nearcache.Options{
+					Prefixes: []string{"test:"}, OnDisconnect: nearcache.ServeStale, StaleLimit: time.Hour,
+				})
+				untilHit(b.T, b.near, func() { read(b, b.Context()) })
+				got := make(chan *redis.StringCmd)
+				publish := b.handle(func(ctx context.Context, _ broadcast.Message) {
+					get := read(b, ctx)
+					_ = get.Err() // an asynchronous read must end in the handler
+					got <- get
+				})
+				b.route.DelayLinks(time.Minute)
+				b.route.DelayReplies(time.Minute)
+				publish()
+				if value, err := (<-got).Result(); value != "old" || err != nil {
+					b.Errorf("the handler read %q, %v", value, err)
+				}
+				b.route.DelayLinks(0)
+				b.route.DelayReplies(0)
+				b.route.Cut(memory.All)
 			})
 		})
 	}

@@ -59,6 +59,13 @@ func (q *Query) Follow(event localcache.Instant) {
 	}
 }
 
+// FallBack is for a read that Redis has not answered. It reports whether ServeStale may answer it, and prepares q for
+// that lookup: see readpolicy.Rules.FallsBack. The queries of loaders and Computes are Bounded, so it refuses them.
+func (c *Cache) FallBack(q *Query) bool {
+	q.Failed = c.reader.FallsBack(&q.Query)
+	return q.Failed
+}
+
 // recordedQuery is Query inside the Compute of a derived value. The query always counts as having its own staleness
 // bound, because readers with a tighter bound may share the derived value. ServeStale still applies where it would for
 // a direct read. A Redis reply has no flag for staleness, so the lookup reports it to the Compute through acceptsStale.

@@ -3,10 +3,12 @@
 package readpolicy
 
 import (
+	"context"
 	"errors"
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/readview"
 	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -47,6 +49,32 @@ type Query struct {
 	Ordered   bool // the context has a loadcall.Mark, so further reads have the same NotBefore
 	Offline   bool // the read skips Redis: no fence, and no failure in an outage
 	ForWrite  bool // the read is part of a write, so the policy Fail does not apply
+	Patient   bool // FallsBack applies, and the read can wait for a fence: see Outwait
+	Failed    bool // the read or its patient fence has failed, so it looks for a stale answer: see FallsBack
+}
+
+// FallsBack reports whether ServeStale may answer a failed read although the tracking connection counts as live. The
+// caller then sets q.Failed, and looks at L1 again. The read must not be a loader's or a Compute's.
+//
+// It takes more than RemoteTimeout to notice that Redis hangs. Until then, other reads are hits within the staleness
+// bound. A handler's or a session's read cannot use that bound, so it would fail where they succeed.
+func (r *Rules) FallsBack(q *Query) bool {
+	return r.OnDisconnect == ServeStale && q.Ordered && q.acceptsOlder()
+}
+
+// Outwait takes the result of a brief fence of s. If that was too brief, a Patient read waits on, for at most
+// RemoteTimeout and half of the time until its deadline. Such a read must not fetch or load while Redis may hang,
+// because that can evict the entry that ServeStale needs, for all readers.
+func (q *Query) Outwait(ctx context.Context, s *servers.Server, brief error) error {
+	if !q.Patient || servers.Fenced(brief) || errors.Is(brief, tracking.ErrLinkDown) {
+		return brief
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = background.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
+	return s.FenceForRead(ctx)
 }
 
 func (q *Query) acceptsOlder() bool { return !q.Bounded && q.NotBefore != localcache.Never }
@@ -54,14 +82,14 @@ func (q *Query) acceptsOlder() bool { return !q.Bounded && q.NotBefore != localc
 // WantsFence reports whether a fence of s can turn the result of a lookup into a hit, and is expected to be quick
 // enough to wait for.
 func (q *Query) WantsFence(s *servers.Server, result localcache.Result) bool {
-	if result != localcache.Stale || q.NotBefore == localcache.Never || q.Offline {
+	if result != localcache.Stale || q.NotBefore == localcache.Never || q.Offline || q.Failed {
 		return false
 	}
 	bound := q.Began.Sub(q.NotBefore)
 	if q.Ordered {
 		bound = Fresh // a fence is worth as much as for Fresh, because it serves all reads with that mark
 	}
-	return s.FenceIsPrompt(bound)
+	return s.FenceIsPrompt(bound) || q.Patient && s.FenceIsOverdue()
 }
 
 // A Reader repeats lookups in one view of L1, and applies the Rules.
@@ -93,6 +121,8 @@ func (r *Reader[V]) LookAgain(s *servers.Server, k localcache.Key, q Query, foun
 			found, result = r.Look(k, localcache.Now(), min(q.NotBefore, q.Began))
 		} else if servers.Fenced(unfenced) {
 			found, result = r.Look(k, localcache.Now(), q.NotBefore)
+		} else {
+			q.Failed = q.Patient
 		}
 	}
 	// The fence may report a lost connection a moment before the shard is marked as down.
@@ -100,6 +130,11 @@ func (r *Reader[V]) LookAgain(s *servers.Server, k localcache.Key, q Query, foun
 	switch {
 	case r.OnDisconnect == ServeStale && r.Refilled && result == localcache.Miss:
 		found, result, asOf = r.lookBack(s, k, q)
+	case q.Failed && result == localcache.Stale && q.acceptsOlder():
+		// The limit counts from the start of the read, as it does for a read that has not waited.
+		if found, result = r.Look(k, localcache.Now(), q.Began.Add(-r.StaleLimit)); result == localcache.Hit {
+			asOf = s.Shard.AsOf()
+		}
 	case linked:
 	case r.OnDisconnect == Fail && !q.Offline && !q.ForWrite && !s.Tracking.Switching():
 		return nil, localcache.Miss, 0, errs.ErrDisconnected

@@ -36,7 +36,7 @@ func (r *Client) readMultiKey(ctx context.Context, command rueidis.Cacheable, tt
 			return rueidis.NewErrorResult(err)
 		}
 		if replies != nil {
-			return rueidis.NewResult(rueidismsg.Array(lists.Map(replies, cachedElement), true), nil)
+			return cachedArray(replies)
 		}
 		misses = r.replies.BeginMany(each, keys, ttl)
 	} else {
@@ -52,6 +52,11 @@ func element(message rueidis.RedisMessage) rueidis.RedisMessage {
 		return rueidismsg.Null()
 	}
 	return message
+}
+
+// cachedArray is the result of an MGET that L1 answers.
+func cachedArray(replies []*dropin.CachedReply) rueidis.RedisResult {
+	return rueidis.NewResult(rueidismsg.Array(lists.Map(replies, cachedElement), true), nil)
 }
 
 func cachedElement(reply *dropin.CachedReply) rueidis.RedisMessage { return element(*reply.Message()) }

@@ -80,7 +80,11 @@ func (r *Client) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL
 		again, _ := r.readAll(ctx, some)
 		return again
 	}
-	return r.retries.ContinueMultiCache(ctx, multi, results, attempt)
+	results = r.retries.ContinueMultiCache(ctx, multi, results, attempt)
+	for i := range results {
+		results[i] = r.orStale(ctx, multi[i].Cmd, multi[i].TTL, results[i])
+	}
+	return results
 }
 
 // readAll is one attempt of DoMultiCache. hits counts the commands with one key that L1 has answered.

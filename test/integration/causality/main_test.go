@@ -4,6 +4,7 @@ package causality_test
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -26,6 +27,7 @@ type fleet struct {
 	source         *Source
 	network        *broadcast.Network
 	publisher      *broadcast.Bus
+	hangs          atomic.Bool // see hangRedis
 }
 
 // newFleet starts a fleet. change may adjust the options of each node.
