@@ -6,25 +6,20 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// In an overloaded process, a round trip spends most of its time in Go's run queue. Each remedy for a slow server then
-// takes CPU time from the fetches that fill L1, and only those end the overload:
+// In an overloaded process, a round trip spends most of its time in Go's run queue. Three remedies for a slow server
+// then take CPU time from the fetches that fill L1, and only those end the overload:
 //
-//	remedy                            its cost
-//	a timeout, or a hedged load       a load, whose result L1 keeps for at most MaxStaleness
-//	the pacer holds a fetch back      the same
-//	a hedged read of a tracked key    a reply that L1 may not keep
-//	smaller batches                   more round trips, each of which waits in the queue again
+//	remedy                          its cost
+//	a hedged load                   a load, whose result L1 keeps for at most MaxStaleness
+//	the pacer holds a fetch back    the same
+//	smaller batches                 more round trips, each of which waits in the queue again
 //
-// So none of them applies while WaitsForCPU is true. A server that has stopped answering still gets them all.
+// So none of them applies while WaitsForCPU is true. A server that has stopped answering still gets them all. The
+// victim is an overloaded node whose server is slow as well: its reads miss deadlines that a hedged load would meet.
 
-const (
-	// replyTime is how long a reply shows that the server answers. It must span the gaps between the replies that an
-	// overloaded process reads, which can exceed a second.
-	replyTime = 3 * time.Second
-
-	// overloadTimeouts is how many times its usual timeout a read may take while WaitsForCPU is true.
-	overloadTimeouts = 5
-)
+// replyTime is how long a reply shows that the server answers. It must span the gaps between the replies that an
+// overloaded process reads, which can exceed a second.
+const replyTime = 3 * time.Second
 
 // WaitsForCPU reports whether slow round trips are this process's fault: it is overloaded, and the server answers.
 func (c *Client) WaitsForCPU() bool {
@@ -46,7 +41,3 @@ func (c *Client) NoteAnswer() {
 	c.Circuit.Close()
 	c.lastAnswer.Store(int64(localcache.Now()))
 }
-
-// Distance returns the shortest recent round trip, which neither a queue nor a lack of CPU time has raised. It is 0
-// before the first reply.
-func (c *Client) Distance() time.Duration { return c.distance.get() }

@@ -57,12 +57,10 @@ func every(t *testing.T, interval time.Duration, do func(context.Context)) (stop
 
 // withAndWithoutOverload runs a test for a node whose Redis holds "cold", and answers other requests. The node has
 // one data connection, so that no read waits for a dial.
-func withAndWithoutOverload(
-	t *testing.T, by nearcache.TrackingPolicy, test func(t *testing.T, n *node, overloaded bool),
-) {
+func withAndWithoutOverload(t *testing.T, test func(t *testing.T, n *node, overloaded bool)) {
 	t.Helper()
 	s := setup{options: func(o *nearcache.Options) {
-		o.Tracking, o.Redis.PipelineMultiplex, o.Redis.BlockingPoolSize = by, -1, 1
+		o.Redis.PipelineMultiplex, o.Redis.BlockingPoolSize = -1, 1
 	}}
 	bothWays(t, func(t *testing.T, overloaded bool) {
 		n := newNode(t, s)
@@ -85,7 +83,7 @@ func (n *node) slowDown(to time.Duration) {
 }
 
 func TestSlowRoundTripCausesNoHedgeInAnOverloadedNode(t *testing.T) {
-	withAndWithoutOverload(t, nearcache.RequireTracking, func(t *testing.T, n *node, overloaded bool) {
+	withAndWithoutOverload(t, func(t *testing.T, n *node, overloaded bool) {
 		n.slowDown(800 * ms)
 		_, err := n.cache.Get(within(t, time.Second), "cold")
 		Check(t, err)
@@ -95,20 +93,21 @@ func TestSlowRoundTripCausesNoHedgeInAnOverloadedNode(t *testing.T) {
 	})
 }
 
-// Each round trip outlasts RemoteTimeout, which would also start the pacer.
-func TestOnlyAnOverloadedNodeFillsL1WithLateReplies(t *testing.T) {
-	withAndWithoutOverload(t, nearcache.RequireTracking, func(t *testing.T, n *node, overloaded bool) {
-		n.slowDown(1500 * ms)
-		time.Sleep(5 * time.Second)
-		Want(t, n.cache, "cold", "old")
-		if filled := n.loads.Load() == 0 && InLocal(n.cache, "cold"); filled != overloaded {
-			t.Errorf("the fetch has filled L1: %v", filled)
+func TestOnlyAnOverloadedNodeSendsItsFetchesUnpaced(t *testing.T) {
+	withAndWithoutOverload(t, func(t *testing.T, n *node, overloaded bool) {
+		send := extension.NodeOf(n.client).Servers.Of(Prefix, "k").Send
+		n.slowDown(800 * ms)
+		send.Pinned.Connector().NoteSlow(period)
+		time.Sleep(2 * period)
+		sent := send.Paced(within(t, period), func() error { return nil }) == nil
+		if sent != overloaded {
+			t.Errorf("the fetch was sent: %v", sent)
 		}
 	})
 }
 
 func TestOnlyAnOverloadedNodeKeepsItsBatchesLarge(t *testing.T) {
-	withAndWithoutOverload(t, nearcache.RequireTracking, func(t *testing.T, n *node, overloaded bool) {
+	withAndWithoutOverload(t, func(t *testing.T, n *node, overloaded bool) {
 		const rounds, keys = 10, 200
 		SetAll(t, n.redis, Numbered(Prefix+"item", rounds*keys), func(int) string { return "old" })
 		Fence(t, n.client)
@@ -126,32 +125,6 @@ func TestOnlyAnOverloadedNodeKeepsItsBatchesLarge(t *testing.T) {
 		}
 		if whole := batches.Load() == 1; whole != overloaded {
 			t.Errorf("the last call has sent %d batches", batches.Load())
-		}
-	})
-}
-
-// All recent heartbeats have been slow.
-func TestOnlyAnOverloadedReaderStillFences(t *testing.T) {
-	withAndWithoutOverload(t, nearcache.RequireTracking, func(t *testing.T, n *node, overloaded bool) {
-		n.redis.DelayLinks(600 * ms)
-		time.Sleep(10 * time.Second)
-		n.awaitUnconfirmed(t)
-		n.starved.Store(overloaded)
-		before := n.fetches()
-		Want(t, n.cache, "k", "old")
-		if fetched := n.fetches() > before; fetched == overloaded {
-			t.Errorf("the read has fetched: %v", fetched)
-		}
-	})
-}
-
-func TestOnlyAnOverloadedNodeOutwaitsALateReadOfATrackedKey(t *testing.T) {
-	withAndWithoutOverload(t, nearcache.RequireKeyTracking, func(t *testing.T, n *node, overloaded bool) {
-		n.redis.DelayLinks(200 * ms)
-		Want(t, n.cache, "cold", "old")
-		time.Sleep(2 * nearcache.DefaultMaxStaleness)
-		if filled := InLocal(n.cache, "cold"); filled != overloaded {
-			t.Errorf("the fetch has filled L1: %v", filled)
 		}
 	})
 }
@@ -178,10 +151,32 @@ func TestOverloadedReaderHedgesWhileRedisIsFrozen(t *testing.T) {
 	}
 }
 
-func TestReaderHedgesAfterOnePauseOrAnEndedOverload(t *testing.T) {
+// The fetch of such a reader runs on its own goroutine, so nothing else can end it in time.
+func TestOverloadedReaderMeetsALongDeadlineOnAFrozenRedis(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
+		n.keepAsking(t)
+		n.overload(t)
+		n.redis.Freeze(memory.All)
+		defer n.redis.Freeze(memory.None)
+		_, err := n.cache.Get(within(t, 3*time.Second), "cold")
+		Check(t, err)
+	})
+}
+
+func TestReaderHedgesUnlessItsNodeIsOverloaded(t *testing.T) {
 	t.Parallel()
 	for name, disturb := range map[string]func(*testing.T, *node){
 		"one pause": func(t *testing.T, n *node) { n.wakeLate(t.Context()) },
+		"a hiccup now and then": func(t *testing.T, n *node) {
+			every(t, 4*period, n.wakeLate)
+			time.Sleep(20 * period)
+		},
+		"a mild CPU limit": func(t *testing.T, n *node) {
+			cpu := extension.NodeOf(n.client).Starvation
+			every(t, period, func(context.Context) { cpu.WokeLate(time.Now().Add(-40 * ms)) })
+			time.Sleep(20 * period)
+		},
 		"an ended overload": func(t *testing.T, n *node) {
 			n.overload(t)()
 			time.Sleep(5 * period)
@@ -196,22 +191,6 @@ func TestReaderHedgesAfterOnePauseOrAnEndedOverload(t *testing.T) {
 			Check(t, err)
 		})
 	}
-}
-
-// Redis freezes just after a reply, so the fetch gets the longer timeout.
-func TestOverloadedReaderWithoutADeadlineStillReachesItsLoader(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		n := newNode(t, setup{})
-		n.keepAsking(t)
-		n.overload(t)
-		n.redis.Freeze(memory.Data)
-		defer n.redis.Freeze(memory.None)
-		began := time.Now()
-		Want(t, n.cache, "cold", "old")
-		if took := time.Since(began); took > 5*nearcache.DefaultRemoteTimeout {
-			t.Errorf("the read takes %v", took)
-		}
-	})
 }
 
 // The pushes are really late, and Redis answers reads at once.
