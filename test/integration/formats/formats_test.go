@@ -29,6 +29,8 @@ var openers = map[string]opener{
 	"tags":            virtual(opensTags),
 	"registered-tags": both(virtual(opensTags), virtual(deletesUnderRegisteredTags)),
 
+	"hints": virtual(opensHints),
+
 	"lease":              virtual(outlastsSilentHolder),
 	"traced-lease":       both(virtual(outlastsSilentHolder), hasTrace),
 	"write-lease":        virtual(outlastsSilentHolder),
