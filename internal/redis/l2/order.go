@@ -17,6 +17,9 @@ import (
 //	perhaps the only copy later writes wait for it           later values wait for it
 //	a copy (IsCopy)       the node deletes it on its arrival it only costs a load
 //
+// Later writes also wait for the late value of a load without a lease. Deleting that on its arrival would count as a
+// deletion of the item, although nobody may have written it, and FailSafe would lose its last good value.
+//
 // turn.go has the waits.
 
 // An effect is what a command would do to a later write of its key if it arrived after that write. The zero value
@@ -25,6 +28,7 @@ type effect int
 
 const (
 	replaces effect = iota // it leaves an older value or TTL
+	fills                  // it stores a load's value if the key is empty
 	removes                // it deletes the key, or leaves a marker that the node then deletes
 	harmless               // it needs an empty key for a lease, or its own lease; or the key holds no item
 )
@@ -51,9 +55,10 @@ func effectOfCreating(data string) effect {
 	return harmless
 }
 
-// list lists a write until end is called. Nobody waits for the write of a copy, except for a running deletion.
+// list lists a write until end is called. Nobody waits for the write of a copy, except for a running deletion
+// and a fill.
 func (r *Store) list(kind order.Kind, keys []string) (end func()) {
-	if kind != order.Deletion {
+	if kind != order.Deletion && kind != order.Fill {
 		keys = lists.Filter(keys, r.mayBeOnlyCopy)
 	}
 	if len(keys) == 0 {
@@ -82,7 +87,7 @@ func (r *Store) goOn(kind order.Kind, keys []string, finish, tell func()) {
 // reply. If a round trip has timed out, those keys stay listed for as long as Redis may execute it.
 func (r *Store) follow(sender *send.Client, e effect, keys []string, write func(*send.Overdue) (unanswered []string)) {
 	var overdue *send.Overdue // following costs a goroutine
-	if e == replaces || e == removes && slices.ContainsFunc(keys, r.mayBeOnlyCopy) {
+	if e == replaces || e == fills || e == removes && slices.ContainsFunc(keys, r.mayBeOnlyCopy) {
 		overdue = sender.NewOverdue()
 	}
 	unanswered := write(overdue)
@@ -94,6 +99,8 @@ func (r *Store) follow(sender *send.Client, e effect, keys []string, write func(
 			overdue.Wait()
 			end()
 		}()
+	case e == fills:
+		r.goOn(order.Fill, unanswered, overdue.Wait, func() { r.tellOfLate(unanswered...) })
 	default:
 		finish := func() {
 			overdue.Wait()

@@ -16,7 +16,7 @@ import (
 // for late values. A write of values takes all of AwaitTurn's steps. Each wait returns nil, or one result per key.
 
 // lateValues are the kinds of writes that may still store a value.
-var lateValues = []order.Kind{order.Value, order.OverdueValue}
+var lateValues = []order.Kind{order.Value, order.OverdueValue, order.Fill}
 
 // HasUnfinished reports whether any write could make a later one wait. It costs two atomic loads.
 func (r *Store) HasUnfinished() bool { return r.HasPending() || !r.Order.IsEmpty() }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -134,6 +135,57 @@ func TestCancelledWritesOfAHotKeyDoNotQueue(t *testing.T) {
 			Want(t, cache, "k", "new")
 			if sent := Calls(t, server, "set"); sent < cancelled+1 {
 				t.Errorf("%d of %d writes were sent", sent, cancelled+1)
+			}
+		})
+	}
+}
+
+// withLateStore returns a cache with NoMarkers, whose loaded value of "k" reaches Redis a second after its timeout.
+func withLateStore(t *testing.T, batch bool) (server *Memory, cache *nearcache.Cache[string], fail func()) {
+	server, late := StartMemory(t), strings.Repeat("late", 64<<10)
+	server.Observe(func(command []string) {
+		if command[0] == "SET" && command[1] == Prefix+"k" && strings.Contains(command[2], late) {
+			time.Sleep(nearcache.DefaultRemoteTimeout + time.Second)
+		}
+	})
+	var failing atomic.Bool
+	cache = NewCache(t, Open(t, OptionsFor(server)), nearcache.Config[string]{
+		NoMarkers: true, TTL: time.Minute, FailSafe: nearcache.FailSafe{MaxAge: time.Hour},
+		LoadMany: func(_ context.Context, keys []string) (map[string]string, error) {
+			if failing.Load() {
+				return nil, errors.New("the database is down")
+			}
+			return map[string]string{"k": late, "other": "v"}, nil
+		},
+	})
+	time.Sleep(time.Second)
+	keys := []string{"k"}
+	if batch {
+		keys = append(keys, "other")
+	}
+	_, err := cache.GetMany(t.Context(), keys)
+	Check(t, err)
+	return server, cache, func() { failing.Store(true) }
+}
+
+func TestLateStoreOfALoad(t *testing.T) {
+	t.Parallel()
+	for name, batch := range map[string]bool{"one key": false, "a batch": true} {
+		RunVirtual(t, name+" keeps its last good value", func(t *testing.T) {
+			_, cache, fail := withLateStore(t, batch)
+			fail()
+			time.Sleep(5 * time.Minute)
+			_, err := cache.Get(t.Context(), "k")
+			Check(t, err)
+		})
+		RunVirtual(t, name+" undoes no invalidation", func(t *testing.T) {
+			server, cache, _ := withLateStore(t, batch)
+			if err := cache.Invalidate(t.Context(), "k"); !errors.Is(err, nearcache.ErrPending) {
+				Check(t, err)
+			}
+			time.Sleep(10 * time.Second)
+			if held, exists := Stored(t, server, Prefix+"k"); exists {
+				t.Errorf("Redis holds %.20q", held)
 			}
 		})
 	}
