@@ -320,7 +320,8 @@ func checkDeleted(h *history, r *read) string {
 	if !h.redis && h.affected(r.node, r.began.at, r.ended.at, networkFaults...) {
 		return "" // only the late message or its gap tells of the deletion
 	}
-	hurried := h.redis && slices.ContainsFunc([]time.Duration{r.deadline, h.config.FailSafe.SoftTimeout}, func(d time.Duration) bool { return d > 0 && d/2 < h.margin() })
+	isShort := func(d time.Duration) bool { return d > 0 && d/2 < h.margin() }
+	hurried := h.redis && (isShort(r.deadline) || r.inner && isShort(r.limit) || isShort(h.config.FailSafe.SoftTimeout))
 	return overwrittenBy(h.missed(r, func(w *write) bool {
 		delivery := w.span
 		if cannotAsk {
