@@ -118,13 +118,13 @@ func TestForgetReportsAStarOnlyAfterErasing(t *testing.T) {
 		client, server, _ := openUnlisted(t, nil)
 		cache := cacheAt(t, client, "perm:")
 		Check(t, cache.Set(t.Context(), "alice:*:read", "yes"))
-		server.Route.Refuse(memory.All)
-		server.Route.Cut(memory.All)
+		server.Refuse(memory.All)
+		server.Cut(memory.All)
 		err := client.Forget(t.Context(), "perm:alice:*:read")
 		if err == nil || errors.Is(err, nearcache.ErrInvalidKey) {
 			t.Errorf("during an outage: %v", err)
 		}
-		server.Route.Refuse(memory.None)
+		server.Refuse(memory.None)
 		time.Sleep(time.Minute)
 		wantInvalidKey(t, client.Forget(t.Context(), "perm:alice:*:read"), "meant literally")
 		if value, ok := Stored(t, server, "perm:alice:*:read"); ok {

@@ -19,7 +19,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-var errDown = errors.New("Redis is down")
+var errDown = errors.New("the server is down")
 
 func newFetcher(t *testing.T, c *stagetest.Cache, pl *plan.Plan) *fetch.Fetcher {
 	return new(fetch.New(&c.Fetching, pl, new(plan.LoanOf(t.Context(), c.Contexts))))
