@@ -102,11 +102,15 @@ func (r *Store) follow(sender *send.Client, e effect, keys []string, write func(
 	case e == fills:
 		r.goOn(order.Fill, unanswered, overdue.Wait, func() { r.tellOfLate(unanswered...) })
 	default:
+		settled := r.Order.Begin(order.Unsettled, unanswered)
 		finish := func() {
 			overdue.Wait()
 			r.deleteCopies(unanswered...)
 		}
-		r.goOn(order.OverdueValue, unanswered, finish, func() { r.tellOfLate(unanswered...) })
+		r.goOn(order.OverdueValue, unanswered, finish, func() {
+			r.tellOfLate(unanswered...)
+			settled()
+		})
 	}
 }
 

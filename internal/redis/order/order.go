@@ -28,6 +28,7 @@ type Kind int
 const (
 	Value           Kind = iota // a call that writes values or TTLs, and whose caller has left
 	OverdueValue                // an overdue command that writes a value
+	Unsettled                   // an overdue value or copy, until the node has dealt with its arrival
 	Fill                        // a command that stores a load's value without a lease, and whose caller has left
 	Deletion                    // a call that deletes and whose caller has left, or the delivery of a pending deletion
 	OverdueDeletion             // an overdue command that deletes

@@ -31,23 +31,29 @@ func update(ctx context.Context, cache *nearcache.Cache[string], key, value stri
 
 type stringWrite = func(ctx context.Context, cache *nearcache.Cache[string], key, value string) error
 
-// withLateValue returns a cache whose key "k" gets a value after a delay, although its caller has left. The value
-// is large, so that it takes a connection of its own.
-func withLateValue(
-	t *testing.T, write stringWrite, delay time.Duration, load func(context.Context, string) (string, error),
-) (*Memory, *nearcache.Cache[string]) {
-	server, late := StartMemory(t), strings.Repeat("late", 64<<10)
+// writeLate gives the key "k" a value after a delay, although its caller has left. The value is large, so that it
+// takes a connection of its own.
+func writeLate(t *testing.T, server *Memory, cache *nearcache.Cache[string], write stringWrite, delay time.Duration) {
+	late := strings.Repeat("late", 64<<10)
 	server.Observe(func(command []string) {
 		if slices.ContainsFunc(command, func(word string) bool { return strings.Contains(word, late) }) {
 			time.Sleep(delay)
 		}
 	})
-	cache := StringCache(t, Open(t, OptionsFor(server)), load)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
 	if err := write(ctx, cache, "k", late); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("the first write returned %v", err)
 	}
+}
+
+// withLateValue returns a new cache after writeLate.
+func withLateValue(
+	t *testing.T, write stringWrite, delay time.Duration, load func(context.Context, string) (string, error),
+) (*Memory, *nearcache.Cache[string]) {
+	server := StartMemory(t)
+	cache := StringCache(t, Open(t, OptionsFor(server)), load)
+	writeLate(t, server, cache, write, delay)
 	return server, cache
 }
 

@@ -73,6 +73,26 @@ func TestWaitPendingOutlastsAnOutage(t *testing.T) {
 	}
 }
 
+// The caller leaves first, and the round trip times out later, when WaitPending has begun already.
+func TestWaitPendingCoversALateCopy(t *testing.T) {
+	t.Parallel()
+	for name, write := range stringWrites {
+		RunVirtual(t, name, func(t *testing.T) {
+			server := StartMemory(t)
+			client := Open(t, OptionsFor(server))
+			cache := StringCache(t, client, FromSource)
+			writeLate(t, server, cache, write, nearcache.DefaultRemoteTimeout+time.Second)
+			Check(t, waitPendingFor(t, client, time.Minute))
+
+			Check(t, cache.Set(t.Context(), "k", "new"))
+			time.Sleep(10 * time.Second)
+			if held, _ := Stored(t, server, Prefix+"k"); held != "new" {
+				t.Errorf("Redis holds %.20q", held)
+			}
+		})
+	}
+}
+
 // The node keeps deleting other items with ended contexts, so something is always pending.
 func TestWaitPendingEndsWithTheSecondDeletionOnABusyNode(t *testing.T) {
 	t.Parallel()
