@@ -186,12 +186,15 @@ func checkFence(h *history, r *read) string {
 
 // mayBeKept reports whether ServeStale may have answered a plain read with an entry from before a disconnect.
 // Such an entry may precede a fence, and GetItem does not call it stale while it is within the staleness bound.
-func (h *history) mayBeKept(r *read) bool {
+func (h *history) mayBeKept(r *read) bool { return h.mayBeKeptFor(r, h.options.MaxStaleness) }
+
+// mayBeKeptFor is mayBeKept for a disconnect that precedes the read by at most limit.
+func (h *history) mayBeKeptFor(r *read, limit time.Duration) bool {
 	applies := h.options.OnDisconnect == nearcache.ServeStale && !r.strict()
 	return applies && slices.ContainsFunc(h.events, func(e *event) bool {
 		timesOut := (e.do == freeze || e.do == freezeLink) && e.ended.at-e.began.at > h.options.RemoteTimeout
 		disconnects := e.do == cutBus || e.node == r.node && (e.do == cut || e.do == cutLink || timesOut)
-		return disconnects && e.began.before(r.ended) && e.began.at >= r.began.at-h.options.MaxStaleness
+		return disconnects && e.began.before(r.ended) && e.began.at >= r.began.at-limit
 	})
 }
 

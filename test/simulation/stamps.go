@@ -26,7 +26,8 @@ func checkRestored(h *history, r *read) string {
 	if !h.endsWithSeenRestart(losses) || !l.began.before(losses[len(losses)-1].ended) || !isFetched {
 		return ""
 	}
-	if h.tagged && h.mayBeKept(r) { // a tag's invalidation leaves the item in L1, where no stamp is checked
+	// A tag's invalidation leaves the item in L1, where no stamp is checked. Its age there counts from the disconnect.
+	if limit, _ := h.boundOf(r); h.tagged && h.mayBeKeptFor(r, limit) {
 		return ""
 	}
 	lossless := *h
