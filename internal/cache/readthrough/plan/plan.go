@@ -74,6 +74,9 @@ func (pl *Plan) MayLoadUnshared() bool {
 	return pl.Rules.Shared() && pl.Origin == nil && pl.ExpectsLoad()
 }
 
+// KeepsResult reports whether the cache or fail-safe may keep a loaded result, which then needs its expiry settings.
+func (pl *Plan) KeepsResult() bool { return pl.Rules.CachesResult() || pl.SavesLastGood }
+
 // ExpectsLoad reports whether a load may answer the read: its own, or with LoadPerCall that of another reader.
 func (pl *Plan) ExpectsLoad() bool { return pl.Loads() || pl.Rules.NoLoad && pl.Rules.Shared() }
 

@@ -34,7 +34,7 @@ func (r Rules) Private() bool { return r.Loading == ForCaller }
 // NeedsLease reports whether the read builds on Redis. It fails if Redis does, or if its loader reads a stale value.
 func (r Rules) NeedsLease() bool { return r.Loading == ForWriter || r.Loading == ForRefresh }
 
-// CachesResult reports whether a loaded result is meant for the cache, and so needs expiry settings.
+// CachesResult reports whether a loaded result is meant for the cache.
 func (r Rules) CachesResult() bool { return r.Loading == ForAllReaders || r.Loading == ForRefresh }
 
 // WorksIn reports whether a cache with these properties can take the strategy.

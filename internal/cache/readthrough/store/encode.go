@@ -36,7 +36,7 @@ func (st *Storer) Encode(a *Attempt) (result encoded) {
 		return result
 	}
 	var err error
-	if st.plan.Rules.CachesResult() {
+	if st.plan.KeepsResult() {
 		result.entry, err = st.Expiry.Of(a.ItemKey, a.Outcome.Value)
 		if err != nil && a.BoundForRedis() {
 			a.Outcome = plan.Outcome{Err: err}

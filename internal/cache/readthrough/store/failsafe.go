@@ -10,6 +10,9 @@ import (
 // SaveLoadedLastGood tells fail-safe about the result of a load. It may run twice: before readers can take the
 // result early, and again once it is known whether Redis has stored the result.
 func (st *Storer) SaveLoadedLastGood(a *Attempt) {
+	if a.Outcome.InTx && st.plan.Rules.Private() {
+		return // the transaction may see uncommitted rows
+	}
 	if a.encoded.ok && a.ttlLimit.Forbids() || a.Outcome.Failure.Kind == plan.NoRows {
 		// The last good value is outdated, and nothing may replace it. So drop it, as after a not-found result.
 		st.fetcher.SaveLastGood(a.Fetch, plan.Outcome{Absent: true}, expiry.Entry{}, &l2.Reply{}, true)

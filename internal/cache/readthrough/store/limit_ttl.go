@@ -10,7 +10,7 @@ import (
 
 // TakeTTLLimits gives each attempt the limit that the loader has set for its key, and warns of probable mistakes.
 func (st *Storer) TakeTTLLimits(limits map[string]expiry.Limit, attempts []*Attempt) {
-	if len(limits) == 0 || !st.plan.Rules.CachesResult() {
+	if len(limits) == 0 || !st.plan.KeepsResult() {
 		return
 	}
 	unrequested := maps.Clone(limits)
