@@ -177,7 +177,9 @@ func (w *world) startCaller(do func()) {
 // settle waits for the end of the faults and the calls, and until the nodes have delivered their pending invalidations.
 func (w *world) settle() {
 	w.events.Wait()
-	await(w.idle)
+	for advances := true; advances && !await(w.idle); {
+		w.record(func(now moment) { advances = w.h.serialBatchAdvances(now.at) })
+	}
 	if !await(w.recovered) {
 		w.refused(errors.New("a node does not recover from the faults"))
 		return
