@@ -134,3 +134,32 @@ func TestGoRedisHandlerGetsAStaleValueWhenRedisBeginsToHang(t *testing.T) {
 		})
 	}
 }
+
+// The end of the handler's context says nothing about Redis.
+func TestGoRedisCancelledHandlerGetsNoStaleValue(t *testing.T) {
+	for _, path := range []string{"Get", "MGet", "own pipeline"} {
+		read := readPaths()[path]
+		t.Run(path, func(t *testing.T) {
+			inBubble(t, func(b bubble) {
+				b.rdb = redis.NewClient(b.options())
+				b.Cleanup(func() { _ = b.rdb.Close() })
+				b.near = attachWith(b, b.rdb, nearcache.Options{
+					Prefixes: []string{"test:"}, OnDisconnect: nearcache.ServeStale, StaleLimit: time.Hour,
+				})
+				untilHit(b.T, b.near, func() { read(b, b.Context()) })
+				got := make(chan string)
+				publish := b.handle(func(ctx context.Context, _ broadcast.Message) {
+					ctx, cancel := context.WithCancel(ctx)
+					cancel()
+					got <- read(b, ctx).Val()
+				})
+				b.route.DelayLinks(5 * time.Millisecond)
+				b.outside("SET", "test:k", "new")
+				publish()
+				if value := <-got; value == "old" {
+					b.Errorf("the handler read %q", value)
+				}
+			})
+		})
+	}
+}

@@ -181,7 +181,7 @@ func (m *mirror) isWithinBound(q *query, s state) bool {
 func (m *mirror) staleAge(q *query, s state, failing bool) time.Duration {
 	now := localcache.Now()
 	accepts := m.staleLimit > 0 && q.flags&(readopt.Bounded|readopt.BypassL1) == 0
-	triesFirst := (q.avoidsStale || s.passed < m.barriers.count) && !failing && q.patience != exhausted
+	triesFirst := (q.avoidsStale || s.passed < m.barriers.count) && !failing && (q.patience != exhausted || q.hasty)
 	tooOld := s.passed < m.barriers.atFlush || s.asOf < now.Add(-m.staleLimit)
 	if !accepts || triesFirst || tooOld || errors.Is(q.fetchErr, ErrLeased) {
 		return 0

@@ -5,12 +5,13 @@ package readpolicy
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/cache/readview"
 	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -50,7 +51,7 @@ type Query struct {
 	Offline   bool // the read skips Redis: no fence, and no failure in an outage
 	ForWrite  bool // the read is part of a write, so the policy Fail does not apply
 	Patient   bool // FallsBack applies, and the read can wait for a fence: see Outwait
-	Failed    bool // the read or its patient fence has failed, so it looks for a stale answer: see FallsBack
+	Failed    bool // the read has failed, so it looks for a stale answer: see FallsBack
 }
 
 // FallsBack reports whether ServeStale may answer a failed read although the tracking connection counts as live. The
@@ -58,23 +59,30 @@ type Query struct {
 //
 // It takes more than RemoteTimeout to notice that Redis hangs. Until then, other reads are hits within the staleness
 // bound. A handler's or a session's read cannot use that bound, so it would fail where they succeed.
+//
+// The read gets a stale answer only from a server that is late: see servers.Server.IsLate.
 func (r *Rules) FallsBack(q *Query) bool {
-	return r.OnDisconnect == ServeStale && q.Ordered && q.acceptsOlder()
+	return r.OnDisconnect == ServeStale && q.Ordered && !q.Offline && q.acceptsOlder()
 }
 
-// Outwait takes the result of a brief fence of s. If that was too brief, a Patient read waits on, for at most
-// RemoteTimeout and half of the time until its deadline. Such a read must not fetch or load while Redis may hang,
-// because that can evict the entry that ServeStale needs, for all readers.
-func (q *Query) Outwait(ctx context.Context, s *servers.Server, brief error) error {
-	if !q.Patient || servers.Fenced(brief) || errors.Is(brief, tracking.ErrLinkDown) {
-		return brief
+// ErrLate is in the error of a Patient read's fence, unless that has failed only because the read was short of time.
+var ErrLate = errors.New("nearcache: invalidations are late")
+
+// Outwait runs a brief fence of s. If that was too brief, a Patient read waits on. Such a read must not fetch or load
+// while Redis may hang, because that can evict the entry that ServeStale needs, for all readers.
+func (q *Query) Outwait(ctx context.Context, s *servers.Server, brief func(context.Context) error) error {
+	asked := localcache.Now()
+	err := brief(ctx)
+	if !q.Patient || servers.Fenced(err) {
+		return err
 	}
-	if deadline, ok := ctx.Deadline(); ok {
-		var cancel context.CancelFunc
-		ctx, cancel = background.WithTimeout(ctx, time.Until(deadline)/2)
-		defer cancel()
+	if !errors.Is(err, tracking.ErrLinkDown) {
+		err = s.FenceUntilLate(ctx, asked)
 	}
-	return s.FenceForRead(ctx)
+	if servers.Fenced(err) || send.Expired(ctx) && !s.IsLate(asked) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrLate, err)
 }
 
 func (q *Query) acceptsOlder() bool { return !q.Bounded && q.NotBefore != localcache.Never }
@@ -121,16 +129,15 @@ func (r *Reader[V]) LookAgain(s *servers.Server, k localcache.Key, q Query, foun
 			found, result = r.Look(k, localcache.Now(), min(q.NotBefore, q.Began))
 		} else if servers.Fenced(unfenced) {
 			found, result = r.Look(k, localcache.Now(), q.NotBefore)
-		} else {
-			q.Failed = q.Patient
 		}
 	}
 	// The fence may report a lost connection a moment before the shard is marked as down.
 	linked := s.Shard.Live() && !errors.Is(unfenced, tracking.ErrLinkDown)
+	late := errors.Is(unfenced, ErrLate) || q.Failed && s.IsLate(q.Began)
 	switch {
 	case r.OnDisconnect == ServeStale && r.Refilled && result == localcache.Miss:
 		found, result, asOf = r.lookBack(s, k, q)
-	case q.Failed && result == localcache.Stale && q.acceptsOlder():
+	case late && result == localcache.Stale && q.acceptsOlder():
 		// The limit counts from the start of the read, as it does for a read that has not waited.
 		if found, result = r.Look(k, localcache.Now(), q.Began.Add(-r.StaleLimit)); result == localcache.Hit {
 			asOf = s.Shard.AsOf()

@@ -72,6 +72,7 @@ func (r *Client) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL
 		r.replies.CountUncached(len(multi))
 		return r.passThrough.DoMultiCache(ctx, multi...)
 	}
+	began := orderedStart()
 	results, hits := r.readAll(ctx, multi)
 	if hits == len(multi) {
 		return results
@@ -82,7 +83,7 @@ func (r *Client) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL
 	}
 	results = r.retries.ContinueMultiCache(ctx, multi, results, attempt)
 	for i := range results {
-		results[i] = r.orStale(ctx, multi[i].Cmd, multi[i].TTL, results[i])
+		results[i] = r.orStale(ctx, multi[i].Cmd, multi[i].TTL, began, results[i])
 	}
 	return results
 }

@@ -162,3 +162,57 @@ func TestAHandlerSeesTheWriteWithServeStale(t *testing.T) {
 		})
 	}
 }
+
+// A deadline that ends before Redis can answer says nothing about Redis.
+func TestAHastyHandlerGetsNoStaleValue(t *testing.T) {
+	accesses := everyAccess()
+	accesses["mirror with StaleLimit"] = func(f *fleet) access { // mirrored would hide a stale answer in an error
+		m := f.mirror(time.Hour)
+		return f.inRedis(func(ctx context.Context) (string, error) { return m.Get(ctx, key) })
+	}
+	for name, open := range accesses {
+		RunVirtual(t, name, func(t *testing.T) {
+			f := newFleet(t, servesStale)
+			f.route.DelayLinks(5 * ms)
+			a := open(f)
+			timeouts, done := make(chan time.Duration, 1), make(chan string)
+			f.handle(func(ctx context.Context, _ broadcast.Message) {
+				ctx, cancel := context.WithTimeout(ctx, <-timeouts)
+				defer cancel()
+				value, err := a.read(ctx)
+				if err != nil {
+					value = ""
+				}
+				done <- value
+			})
+			for _, timeout := range []time.Duration{0, ms / 10, ms, 3 * ms, 8 * ms, 20 * ms} {
+				f.settle(a)
+				Check(t, a.write(t.Context(), timeout.String()))
+				timeouts <- timeout
+				f.publish()
+				if got := <-done; got != "" && got != timeout.String() {
+					t.Errorf("the handler read %q after the write of %q", got, timeout)
+				}
+			}
+		})
+	}
+}
+
+// Such a read does not wait for Redis, so its failure says nothing about Redis.
+func TestAHandlerWithBypassRedisGetsItsLoadersError(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := newFleet(t, servesStale)
+		cache := NewCache(t, f.reader, nearcache.Config[string]{Load: func(context.Context, string) (string, error) {
+			time.Sleep(200 * ms)
+			return "", errors.New("the database is down")
+		}})
+		Check(t, cache.Set(t.Context(), key, "old"))
+		f.settle(f.alone(nil, cache))
+		time.Sleep(ms)
+		f.inHandler(func(ctx context.Context) {
+			if item, err := cache.GetItem(ctx, key, nearcache.BypassRedis); err == nil {
+				t.Errorf("got %+v", item)
+			}
+		})
+	})
+}
