@@ -216,3 +216,26 @@ func TestAHandlerWithBypassRedisGetsItsLoadersError(t *testing.T) {
 		})
 	})
 }
+
+// A read with BypassRedis cannot wait for the write. That says nothing about Redis either.
+func TestAMirrorGivesAnOfflineHandlerAStaleValueOnlyInAHang(t *testing.T) {
+	for name, hangs := range map[string]bool{"healthy": false, "hanging": true} {
+		RunVirtual(t, name, func(t *testing.T) {
+			f := newFleet(t, servesStale)
+			f.route.DelayLinks(5 * ms)
+			m := f.mirror(time.Hour)
+			a := f.inRedis(func(ctx context.Context) (string, error) { return m.Get(ctx, key) })
+			f.settle(a)
+			if hangs {
+				f.hangRedis()
+				time.Sleep(5 * time.Second)
+			}
+			Check(t, a.write(t.Context(), "new"))
+			f.inHandler(func(ctx context.Context) {
+				if got, err := m.Get(ctx, key, nearcache.BypassRedis); (got == "old") != hangs {
+					t.Errorf("the handler read %q, %v", got, err)
+				}
+			})
+		})
+	}
+}
