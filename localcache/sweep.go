@@ -2,6 +2,7 @@ package localcache
 
 import (
 	"maps"
+	"math"
 	"time"
 )
 
@@ -39,13 +40,25 @@ func (c *Cache) sweep() {
 func (c *Cache) sweepEntry(e *header, now Instant, closedViews map[uint32]struct{}) {
 	table := c.shards.Load()
 	_, viewClosed := closedViews[e.view]
-	epochOver := table == nil || !table.has(e.origin) && !table.keeps(e.origin)
 	switch {
-	case e.deadline <= now:
+	case table.hasOutlived(e, now):
 		c.drop(e, removedExpired)
-	case viewClosed || epochOver:
+	case viewClosed || !table.retains(e.origin):
 		c.drop(e, removedFlushed)
 	case e.hits() == maxHits:
 		c.reportHits(e, e.takeHits(1))
 	}
+}
+
+// retains reports whether an entry is of its shard's epoch, or is kept from before a disconnect. t may be nil.
+func (t *shardTable) retains(o origin) bool { return t != nil && (t.has(o) || t.keeps(o)) }
+
+// hasOutlived reports whether an entry has expired, and is of no use to [View.Former] either. The entries of a shard
+// without a watermark expire early only because nothing confirms them, so they stay for a sweepInterval. t may be nil.
+func (t *shardTable) hasOutlived(e *header, now Instant) bool {
+	if now < e.deadline {
+		return false
+	}
+	isUnconfirmed := t != nil && t.has(e.origin) && (*t)[e.origin.shard()].asOf == math.MinInt64
+	return !isUnconfirmed || now.Sub(e.filled()) >= sweepInterval
 }

@@ -11,8 +11,8 @@ import (
 // A View inherits every new method of localcache.View, so each must be listed here or hidden.
 func TestViewHasNoMethodThatStores(t *testing.T) {
 	storeNothing := []string{
-		"All", "Carry", "Close", "Discard", "FilledAt", "Get", "GetKept", "Invalidate", "Key", "LastInvalidation",
-		"Lookups", "Name", "Peek", "PeekValue", "Reread", "Token",
+		"All", "Carry", "Close", "Discard", "FilledAt", "Former", "Get", "GetKept", "Invalidate", "Key",
+		"LastInvalidation", "Lookups", "Name", "Peek", "PeekValue", "Reread", "Token",
 	}
 	view := reflect.TypeFor[*readview.View[int]]()
 	for method := range view.Methods() {

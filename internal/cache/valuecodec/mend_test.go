@@ -17,7 +17,7 @@ func wantMended[V any](t *testing.T, given, want V) {
 	t.Helper()
 	c, _ := defaultCodec[V]()
 	loaded := erased.Of(&given)
-	if _, err := c.EncodeLoaded("k", &loaded); !IsLoss(err) || !reflect.DeepEqual(erased.As[V](loaded), want) {
+	if _, err := encodeLoaded(c, &loaded); !IsLoss(err) || !reflect.DeepEqual(erased.As[V](loaded), want) {
 		t.Errorf("got %#v, %v; want %#v", loaded.Reflect(), err, want)
 	}
 }

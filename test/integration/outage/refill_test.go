@@ -165,9 +165,9 @@ func TestCodecEndsRefill(t *testing.T) {
 	Warm(t, n.Cache, "k", "v")
 	n.Proxy.RefuseLinks(true)
 	AwaitDown(t, n.Client)
-	server.Do(t, "SET", Prefix+"other", "v")
+	server.Do(t, "SET", Prefix+"k", "new") // the refill would not decode an unchanged value
 	ends = true
 	n.Proxy.RefuseLinks(false)
 	Receive(t, "the codec has ended the pass", ended)
-	n.Recover(t, "v")
+	n.Recover(t, "new")
 }

@@ -2,6 +2,7 @@ package entries
 
 import (
 	"github.com/go-nearcache/nearcache/internal/cache/readview"
+	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -21,6 +22,7 @@ type Record struct {
 
 	LastTouch uint32             // see touch.Reporter; atomic once the record is in L1
 	At        localcache.Instant // when a refresh is due, or 0 for never; see L1Only for its other meaning
+	Digest    valuecodec.Digest  // of the value: see fetch/former.go
 }
 
 // Due reports whether the record needs a refresh. Every hit asks, so it is one comparison: 0 wraps around to never. An

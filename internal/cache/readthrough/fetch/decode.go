@@ -71,7 +71,7 @@ func (fr *Fetcher) decode(ctx context.Context, f *Fetch) (value erased.Value, ex
 		fr.plan.Count(&fr.Counts.RemoteMisses)
 		return erased.Value{}, false, outdated
 	}
-	value, err = fr.Codec.Decode(f.Reply.Data)
+	decoded, err := fr.Codec.DecodeChanged(f.Reply.Data, fr.FormerValue(f))
 	if err != nil {
 		fr.countUndecoded(err)
 		if fr.plan.Foreground || fr.plan.Rules.Loading == plan.ForWriter {
@@ -79,7 +79,8 @@ func (fr *Fetcher) decode(ctx context.Context, f *Fetch) (value erased.Value, ex
 		}
 		return erased.Value{}, false, err
 	}
-	f.Clip(value)
+	fr.TakeValue(f, decoded)
+	value = decoded.Value
 	// A refresh leaves expired values to readers.
 	rejectsExpired := !fr.plan.TrustsRedis() && fr.plan.Rules.Loading != plan.ForRefresh
 	if fr.plan.Rules.FillsL1 || rejectsExpired {

@@ -10,6 +10,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
 	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
+	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
 	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -35,6 +36,10 @@ type Fetch struct {
 	Bytes    int64         // the heap memory that the value references: see Measure
 	clipped  int64         // bytes of spare slice capacity that readonly.Clip has cut off; Measure adds them
 
+	// The reuse of an unchanged value: see former.go.
+	former Former            // constant
+	Digest valuecodec.Digest // of the value that TakeValue got last
+
 	// Each field below belongs to one feature, and is zero without it.
 	lastGood         atomic.Uint64 // failsafe.go; the permission to save a last good value
 	Previous         erased.Value  // the value that a refresh replaces
@@ -51,7 +56,7 @@ func (f *Fetch) SetKey(key string) { f.ItemKey = strings.Clone(key) }
 // if the key needs no refill.
 func (fr *Fetcher) BeginUnshared(f *Fetch, l entries.Lookup) (from *servers.Server, needed bool) {
 	from = cmp.Or(fr.plan.Refill, fr.Owner(l.Key))
-	f.Key = l.Hash
+	f.Key, f.former = l.Hash, fr.FormerOf(l.Hash)
 	f.Confirmed = from.Shard.AsOf() >= fr.plan.NotBefore
 	if fr.plan.Refill == nil {
 		return from, true
@@ -72,6 +77,7 @@ func (fr *Fetcher) AssignServer(f *Fetch, from *servers.Server) {
 // BeginHedged prepares the Fetch of a hedged load, which asks no Redis.
 func (fr *Fetcher) BeginHedged(f, original *Fetch) {
 	f.Name, f.ItemKey, f.From = original.Name, original.ItemKey, fr.Owner(original.ItemKey)
+	f.former = original.former
 	f.Reply, f.Step = l2.Reply{State: l2.Unavailable, Err: ErrHedged}, LoadWithoutLease
 	fr.reserveLastGood(f)
 }

@@ -7,7 +7,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
 	"github.com/go-nearcache/nearcache/internal/erased"
-	"github.com/go-nearcache/nearcache/internal/readonly"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -40,7 +39,7 @@ func (fr *Fetcher) Fill(f *Fetch, o plan.Outcome, entry expiry.Entry, reply *l2.
 	record := entries.Record{Absent: o.Absent, Missing: reply.State == l2.Missing, LastTouch: fr.L1.Touch.Round()}
 	ttl := fr.Expiry.LocalAbsent(entry)
 	if !o.Absent {
-		ttl, record.At = fr.Expiry.Local(entry), fr.L1.RefreshAt(f.ItemKey, reply)
+		ttl, record.At, record.Digest = fr.Expiry.Local(entry), fr.L1.RefreshAt(f.ItemKey, reply), f.Digest
 	}
 	if reply.TTL != l2.NoExpiry {
 		ttl = min(ttl, reply.TTL)
@@ -108,9 +107,6 @@ func (fr *Fetcher) NoteOlderEntry(f *Fetch, look localcache.Result) {
 // SetReplaces says whether L1 may hold an older entry than a load's result. A fill that succeeds resets that.
 func (f *Fetch) SetReplaces(replaces bool) { f.Replaces = replaces }
 
-// Clip cuts the spare capacity off a value's slices, and remembers it for Measure.
-func (f *Fetch) Clip(value erased.Value) { f.clipped = readonly.Clip(value) }
-
 // dropReplaced evicts a key's older L1 entry if the reply from Redis has not replaced it. Otherwise reads could go back
 // in time:
 //
@@ -133,6 +129,10 @@ func (fr *Fetcher) dropReplaced(f *Fetch) {
 //
 // The walk cannot measure contents behind a lock, so such a value is charged at least its encoded length.
 func (fr *Fetcher) Measure(f *Fetch, value erased.Value, encodedLength func() int) {
+	if fr.isFormer(f, value) {
+		f.Bytes = f.former.bytes
+		return
+	}
 	size, partial := fr.L1.Sizes.Measure(value)
 	if partial {
 		size = max(size, int64(encodedLength()))

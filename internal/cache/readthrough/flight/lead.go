@@ -14,7 +14,11 @@ func (d *Driver) Join(l entries.Lookup) (_ *Flight, leads bool) {
 	if d.keepsOwnPriority() { // [MaxConcurrentLoads]
 		reader.NotBefore = localcache.Never
 	}
-	prepare := func(f *Flight) { d.prepare(f, l.Key) }
+	former := d.fetcher.FormerOf(l.Hash)
+	prepare := func(f *Flight) {
+		d.prepare(f, l.Key)
+		f.SetFormer(former)
+	}
 	f, leads := inflight.Join(&d.Board.Flights, inflight.Name{Key: l.Hash}, reader, prepare)
 	if !leads {
 		d.Counts.Coalesced.Add(1)

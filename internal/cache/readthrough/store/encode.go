@@ -44,7 +44,8 @@ func (st *Storer) Encode(a *Attempt) (result encoded) {
 		}
 		result.entry = a.ttlLimit.Apply(result.entry, st.Expiry.TTL)
 	}
-	if result.data, err = st.Codec.EncodeLoaded(a.ItemKey, &a.Outcome.Value); err != nil {
+	loaded := valuecodec.Decoded{Value: a.Outcome.Value}
+	if result.data, err = st.Codec.EncodeLoaded(a.ItemKey, &loaded, st.fetcher.FormerValue(a.Fetch)); err != nil {
 		st.Rejections.Note(a.Key, "it cannot be stored: "+err.Error())
 		if errors.Is(err, valuecodec.ErrOversized) {
 			st.Codec.LogTooLarge("Config.MaxValueBytes")
@@ -52,7 +53,8 @@ func (st *Storer) Encode(a *Attempt) (result encoded) {
 			st.Counts.Unstored.Add(1)
 		}
 	}
-	a.Clip(a.Outcome.Value)
+	st.fetcher.TakeValue(a.Fetch, loaded)
+	a.Outcome.Value = loaded.Value
 	result.ok = err == nil && a.Outcome.Stale == nil
 	return result
 }

@@ -100,7 +100,8 @@ func (st *Storer) cacheL1Only(a *Attempt) (cached bool) {
 	if ttl <= 0 || st.L1.Lag.Within(a.Key, began) {
 		return false
 	}
-	record, deadline := entries.Record{Absent: a.Outcome.Absent, L1Only: true, At: began}, began.Add(ttl)
+	record := entries.Record{Absent: a.Outcome.Absent, L1Only: true, At: began, Digest: a.Digest}
+	deadline := began.Add(ttl)
 	result := st.L1.Put(a.Key, a.l1Token, record, a.Outcome.Value, deadline, a.Bytes)
 	return result == localcache.Filled && localcache.Now() < deadline
 }
