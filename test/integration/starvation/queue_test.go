@@ -1,0 +1,203 @@
+package starvation_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+)
+
+// loseRedis returns when the node knows that Redis hangs, so that its misses go straight to the loader.
+func (n *node) loseRedis(t *testing.T) {
+	t.Helper()
+	n.redis.Freeze(memory.All)
+	t.Cleanup(func() { n.redis.Freeze(memory.None) })
+	AwaitDown(t, n.client)
+	Want(t, n.cache, "k", "old")
+	n.loads.Store(0)
+}
+
+func (n *node) reconnect(t *testing.T) {
+	t.Helper()
+	n.redis.Freeze(memory.Links)
+	AwaitDown(t, n.client)
+	n.redis.Freeze(memory.None)
+	AwaitReady(t, n.client)
+}
+
+// stallHeartbeatsForLong keeps the tracking connection, because a starved node outwaits its heartbeat.
+func (n *node) stallHeartbeatsForLong(t *testing.T) {
+	t.Helper()
+	n.starved.Store(true)
+	n.redis.Freeze(memory.Links)
+	t.Cleanup(func() { n.redis.Freeze(memory.None) })
+	n.awaitUnconfirmed(t)
+}
+
+// startMisses begins reads of another cache, whose loads last until the test ends.
+func (n *node) startMisses(t *testing.T, count int) {
+	t.Helper()
+	stuck := NewCache(t, n.client, nearcache.Config[string]{
+		Name: "stuck", Prefix: Prefix + "stuck:", LoadTimeout: time.Hour,
+		Load: func(context.Context, string) (string, error) {
+			<-t.Context().Done()
+			return "", nearcache.ErrNotFound
+		},
+	})
+	for _, key := range Numbered("item", count) {
+		answer := Reading(t.Context(), stuck, key)
+		t.Cleanup(func() { <-answer })
+	}
+	synctest.Wait()
+}
+
+// beBusy gives the node many misses, and makes it overloaded. It is idle only after a time.
+func (n *node) beBusy(t *testing.T, lasts time.Duration) {
+	t.Helper()
+	n.startMisses(t, 20)
+	n.overload(t)
+	n.starved.Store(true)
+	time.AfterFunc(lasts, func() { n.starved.Store(false) })
+}
+
+func TestOnlyARecoveringNodeDelaysItsMissesUntilItIsIdle(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		fault func(*node, *testing.T)
+		waits bool
+	}{
+		"Redis hangs":         {(*node).loseRedis, true},
+		"heartbeats are late": {(*node).stallHeartbeatsForLong, true},
+		"just reconnected":    {(*node).reconnect, true},
+		"healthy":             {func(*node, *testing.T) {}, false},
+		"reconnected long ago": {func(n *node, t *testing.T) {
+			n.reconnect(t)
+			time.Sleep(time.Minute)
+		}, false},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			n := newNode(t, setup{})
+			test.fault(n, t)
+			n.beBusy(t, 5*period)
+			began := time.Now()
+			Want(t, n.cache, "cold", "old")
+			if took := time.Since(began); took >= 5*period != test.waits || took > 7*period {
+				t.Errorf("the miss took %v", took)
+			}
+		})
+	}
+}
+
+func TestQueuedReaderWithoutTimeCausesNoWork(t *testing.T) {
+	t.Parallel()
+	for name, s := range map[string]setup{"defaults": {}, "FailSafe": withFailSafe} {
+		RunVirtual(t, name, func(t *testing.T) {
+			n := newNode(t, s)
+			n.loseRedis(t)
+			n.beBusy(t, 10*period)
+			_, err := n.cache.Get(within(t, 3*period), "cold")
+			_, batchErr := n.cache.GetMany(within(t, 3*period), []string{"cold", "colder"})
+			time.Sleep(10 * period)
+			if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(batchErr, context.DeadlineExceeded) {
+				t.Errorf("got %v and %v", err, batchErr)
+			}
+			if loads := n.loads.Load(); loads > 0 {
+				t.Errorf("%d loads", loads)
+			}
+		})
+	}
+}
+
+// The tests below are the victims.
+
+// The node is never idle, but not because of its misses.
+func TestFewMissesAreNotQueued(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
+		n.loseRedis(t)
+		n.startMisses(t, 10)
+		n.overload(t)
+		n.starved.Store(true)
+		for _, key := range Numbered("item", 50) {
+			n.source.Set(key, "old")
+			_, err := n.cache.Get(within(t, period/2), key)
+			Check(t, err)
+		}
+	})
+}
+
+// The node has CPU time left, and its loads are only slow.
+func TestQueueDoesNotLimitSlowLoads(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
+		n.loseRedis(t)
+		n.startMisses(t, 20)
+		n.overload(t)
+		n.loadTime.Store(int64(5 * period))
+		var answers []<-chan Answer
+		for _, key := range Numbered("item", 50) {
+			n.source.Set(key, "old")
+			answers = append(answers, Reading(within(t, 6*period), n.cache, key))
+		}
+		for _, answer := range answers {
+			Check(t, (<-answer).Err)
+		}
+	})
+}
+
+func TestQueueDelaysNoHit(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		servesStale := func(o *nearcache.Options) { o.OnDisconnect, o.StaleLimit = nearcache.ServeStale, time.Minute }
+		n := newNode(t, setup{options: servesStale})
+		n.loseRedis(t)
+		n.beBusy(t, 10*period)
+		began := time.Now()
+		Want(t, n.cache, "k", "old")
+		if took := time.Since(began); took > 0 {
+			t.Errorf("the stale hit took %v", took)
+		}
+	})
+}
+
+func TestQueueDelaysNoReadOfALoader(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
+		var took time.Duration
+		outer := NewCache(t, n.client, nearcache.Config[string]{
+			Name: "outer", Prefix: Prefix + "outer:",
+			Load: func(ctx context.Context, key string) (string, error) {
+				n.beBusy(t, 10*period)
+				defer func(began time.Time) { took = time.Since(began) }(time.Now())
+				return n.cache.Get(ctx, key)
+			},
+		})
+		n.reconnect(t)
+		Want(t, outer, "cold", "old")
+		if took >= period {
+			t.Errorf("the loader's read took %v", took)
+		}
+	})
+}
+
+// The reader leaves the queue after FailSafe's check for deletions was due.
+func TestQueuedReaderGetsNoDeletedValue(t *testing.T) {
+	t.Parallel()
+	for busy := period; busy < 6*period; busy += period / 2 {
+		RunVirtual(t, busy.String(), func(t *testing.T) {
+			n := newNode(t, withFailSafe)
+			n.reconnect(t)
+			Warm(t, n.cache, "k", "old")
+			n.missDeletion(t)
+			n.loadTime.Store(int64(time.Second))
+			n.beBusy(t, busy)
+			if value, err := n.cache.Get(within(t, 6*period), "k"); !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("got %q, %v", value, err)
+			}
+		})
+	}
+}
