@@ -9,7 +9,7 @@ import (
 // A process is overloaded once some goroutine has been over MaxLag late in every overloadGap, for minOverload. So one
 // pause is no overload, and neither is a CPU limit that stops the process for less than half of each period.
 const (
-	overloadGap = 2 * quotaPeriod // no longer than the memory of Lags, or FailSafe would answer for a withheld hedge
+	overloadGap = 2 * quotaPeriod
 	minOverload = 3 * quotaPeriod
 )
 
@@ -38,9 +38,9 @@ func (o *overload) note(due time.Time) {
 
 // Overloaded reports whether goroutines have been very late again and again, until a moment ago. Under a CPU limit,
 // that holds also in the part of each period in which Starved is false. It never waits, and costs a healthy process one
-// atomic load. d may be nil.
+// atomic load.
 func (d *Detector) Overloaded() bool {
-	if d == nil || !d.overload.reached.Load() {
+	if !d.overload.reached.Load() {
 		return false
 	}
 	o := &d.overload

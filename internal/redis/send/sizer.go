@@ -27,19 +27,12 @@ const (
 // A Sizer splits a call with many keys into batches. A large command blocks the server and may exceed the timeout.
 // So a batch has as many bytes as recent ones have transferred in a fraction of the timeout.
 type Sizer struct {
-	timeout     time.Duration
-	waitsForCPU func() bool  // see Client.WaitsForCPU; may be nil
-	bytes       atomic.Int64 // the size of a full batch, request plus reply; 0 until it is first adapted
+	timeout time.Duration
+	bytes   atomic.Int64 // the size of a full batch, request plus reply; 0 until it is first adapted
 }
 
 // limit returns the bytes of a full batch.
-func (s *Sizer) limit() int64 {
-	limit := cmp.Or(s.bytes.Load(), firstBatchBytes)
-	if limit < firstBatchBytes && s.waitsForCPU != nil && s.waitsForCPU() {
-		return firstBatchBytes
-	}
-	return limit
-}
+func (s *Sizer) limit() int64 { return cmp.Or(s.bytes.Load(), firstBatchBytes) }
 
 // adapt adjusts the size of a full batch after a batch of so many bytes has taken so long. It at most doubles or halves
 // the size.

@@ -24,7 +24,6 @@ func (t *Tracking) Live(asOf time.Time) {
 		return
 	}
 	t.server.pinned.Live()
-	t.server.Send.NoteAnswer()
 	t.connected(asOf, false)
 }
 

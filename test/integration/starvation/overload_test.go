@@ -3,11 +3,9 @@ package starvation_test
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
@@ -15,16 +13,15 @@ import (
 )
 
 // Under a CPU limit, some timers wake late in each period, while a goroutine that yields is often on time. These tests
-// have such a node. A delay of Redis's replies stands for their wait in the run queue.
+// have such a node.
 
 const period = 100 * ms
 
-// overload returns once the node counts as overloaded. That lasts until the test ends or calls stop.
-func (n *node) overload(t *testing.T) (stop func()) {
+// overload returns once the node counts as overloaded. That lasts until the test ends.
+func (n *node) overload(t *testing.T) {
 	t.Helper()
-	stop = every(t, period, n.wakeLate)
+	every(t, period, n.wakeLate)
 	time.Sleep(5 * period)
-	return stop
 }
 
 func (n *node) wakeLate(context.Context) {
@@ -38,98 +35,33 @@ func (n *node) keepAsking(t *testing.T) {
 	every(t, 2*period, func(ctx context.Context) { send.Fetch(ctx, Prefix+"k") })
 }
 
-// every starts do after each interval, until the test ends or calls stop.
-func every(t *testing.T, interval time.Duration, do func(context.Context)) (stop func()) {
-	ctx, cancel := context.WithCancel(t.Context())
+// every starts do after each interval, until the test ends.
+func every(t *testing.T, interval time.Duration, do func(context.Context)) {
+	ctx := t.Context()
 	var running sync.WaitGroup
 	running.Go(func() {
 		for background.Pause(ctx, interval) == nil {
 			running.Go(func() { do(ctx) })
 		}
 	})
-	stop = func() {
-		cancel()
-		running.Wait()
-	}
-	t.Cleanup(stop)
-	return stop
+	t.Cleanup(running.Wait)
 }
 
-// withAndWithoutOverload runs a test for a node whose Redis holds "cold", and answers other requests. The node has
-// one data connection, so that no read waits for a dial.
-func withAndWithoutOverload(t *testing.T, test func(t *testing.T, n *node, overloaded bool)) {
-	t.Helper()
-	s := setup{options: func(o *nearcache.Options) {
-		o.Redis.PipelineMultiplex, o.Redis.BlockingPoolSize = -1, 1
-	}}
-	bothWays(t, func(t *testing.T, overloaded bool) {
-		n := newNode(t, s)
-		n.redis.Do(t, "SET", Prefix+"cold", "old")
-		Fence(t, n.client)
+// In the tests below, the node is late, but Redis is at fault too.
+
+func TestOverloadedReaderHedgesWhileRedisIsSlow(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
 		n.keepAsking(t)
-		if overloaded {
-			n.overload(t)
+		n.overload(t)
+		for delay := period; delay <= 8*period; delay += period { // in steps, so that the replies never stop for long
+			n.redis.DelayReplies(delay)
+			time.Sleep(2 * period)
 		}
-		test(t, n, overloaded)
-	})
-}
-
-// slowDown delays the replies in steps, so that they never stop for long.
-func (n *node) slowDown(to time.Duration) {
-	for delay := period; delay <= to; delay += period {
-		n.redis.DelayReplies(delay)
-		time.Sleep(2 * period)
-	}
-}
-
-func TestSlowRoundTripCausesNoHedgeInAnOverloadedNode(t *testing.T) {
-	withAndWithoutOverload(t, func(t *testing.T, n *node, overloaded bool) {
-		n.slowDown(800 * ms)
-		_, err := n.cache.Get(within(t, time.Second), "cold")
+		_, err := n.cache.Get(within(t, 6*period), "cold")
 		Check(t, err)
-		if hedged := n.loads.Load() > 0; hedged == overloaded {
-			t.Errorf("the read has hedged: %v", hedged)
-		}
 	})
 }
-
-func TestOnlyAnOverloadedNodeSendsItsFetchesUnpaced(t *testing.T) {
-	withAndWithoutOverload(t, func(t *testing.T, n *node, overloaded bool) {
-		send := extension.NodeOf(n.client).Servers.Of(Prefix, "k").Send
-		n.slowDown(800 * ms)
-		send.Pinned.Connector().NoteSlow(period)
-		time.Sleep(2 * period)
-		sent := send.Paced(within(t, period), func() error { return nil }) == nil
-		if sent != overloaded {
-			t.Errorf("the fetch was sent: %v", sent)
-		}
-	})
-}
-
-func TestOnlyAnOverloadedNodeKeepsItsBatchesLarge(t *testing.T) {
-	withAndWithoutOverload(t, func(t *testing.T, n *node, overloaded bool) {
-		const rounds, keys = 10, 200
-		SetAll(t, n.redis, Numbered(Prefix+"item", rounds*keys), func(int) string { return "old" })
-		Fence(t, n.client)
-		n.slowDown(600 * ms)
-		var batches atomic.Int64
-		n.redis.Observe(func(command []string) {
-			if command[0] == "MGET" && len(command) > 20 {
-				batches.Add(1)
-			}
-		})
-		for round := range rounds {
-			batches.Store(0)
-			_, err := n.cache.GetMany(t.Context(), Numbered("item", rounds*keys)[round*keys:][:keys])
-			Check(t, err)
-		}
-		if whole := batches.Load() == 1; whole != overloaded {
-			t.Errorf("the last call has sent %d batches", batches.Load())
-		}
-	})
-}
-
-// The tests below are the victims: the node is late, but Redis is at fault too.
 
 func TestOverloadedReaderHedgesWhileRedisIsFrozen(t *testing.T) {
 	t.Parallel()
@@ -162,35 +94,6 @@ func TestOverloadedReaderMeetsALongDeadlineOnAFrozenRedis(t *testing.T) {
 		_, err := n.cache.Get(within(t, 3*time.Second), "cold")
 		Check(t, err)
 	})
-}
-
-func TestReaderHedgesUnlessItsNodeIsOverloaded(t *testing.T) {
-	t.Parallel()
-	for name, disturb := range map[string]func(*testing.T, *node){
-		"one pause": func(t *testing.T, n *node) { n.wakeLate(t.Context()) },
-		"a hiccup now and then": func(t *testing.T, n *node) {
-			every(t, 4*period, n.wakeLate)
-			time.Sleep(20 * period)
-		},
-		"a mild CPU limit": func(t *testing.T, n *node) {
-			cpu := extension.NodeOf(n.client).Starvation
-			every(t, period, func(context.Context) { cpu.WokeLate(time.Now().Add(-40 * ms)) })
-			time.Sleep(20 * period)
-		},
-		"an ended overload": func(t *testing.T, n *node) {
-			n.overload(t)()
-			time.Sleep(5 * period)
-		},
-	} {
-		RunVirtual(t, name, func(t *testing.T) {
-			n := newNode(t, setup{})
-			n.keepAsking(t)
-			n.slowDown(800 * ms)
-			disturb(t, n)
-			_, err := n.cache.Get(within(t, 3*period), "cold")
-			Check(t, err)
-		})
-	}
 }
 
 // The pushes are really late, and Redis answers reads at once.
