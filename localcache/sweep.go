@@ -6,14 +6,15 @@ import (
 	"time"
 )
 
-// sweepInterval is the time between two scans for expired entries, so it bounds how long they occupy memory. A scan of
-// a million entries takes about 0.1 s. A slow scan extends the interval to sweepShare times its own duration.
+// sweepInterval is the time between two scans for expired entries, so it bounds how long they occupy memory: see
+// hasOutlived. A scan of a million entries takes about 0.1 s. A slow scan extends the interval to sweepShare times its
+// own duration.
 const (
 	sweepInterval = 10 * time.Second
 	sweepShare    = 100
 )
 
-// sweep removes every entry that can never be served again. Reads remove nothing, because the fill that follows a miss
+// sweep removes every entry that is of no further use. Reads remove nothing, because the fill that follows a miss
 // replaces the dead entry.
 func (c *Cache) sweep() {
 	c.shardsMu.Lock()
@@ -35,7 +36,7 @@ func (c *Cache) sweep() {
 	}
 }
 
-// sweepEntry removes an entry that can never be served again. For a live entry, it lowers a saturated hit count, so
+// sweepEntry removes an entry that is of no further use. For a live entry, it lowers a saturated hit count, so
 // that only entries that are still read rank first in [Shard.Kept].
 func (c *Cache) sweepEntry(e *header, now Instant, closedViews map[uint32]struct{}) {
 	table := c.shards.Load()
@@ -54,7 +55,8 @@ func (c *Cache) sweepEntry(e *header, now Instant, closedViews map[uint32]struct
 func (t *shardTable) retains(o origin) bool { return t != nil && (t.has(o) || t.keeps(o)) }
 
 // hasOutlived reports whether an entry has expired, and is of no use to [View.Former] either. The entries of a shard
-// without a watermark expire early only because nothing confirms them, so they stay for a sweepInterval. t may be nil.
+// without a watermark expire early only because nothing confirms them, so they stay until they are a
+// sweepInterval old. t may be nil.
 func (t *shardTable) hasOutlived(e *header, now Instant) bool {
 	if now < e.deadline {
 		return false

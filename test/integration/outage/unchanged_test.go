@@ -78,7 +78,9 @@ func TestUnchangedValueIsNotDecodedAgain(t *testing.T) {
 			fault(t, n)
 			n.redis.Freeze(memory.None)
 			AwaitReady(t, n.client)
-			Warm(t, n.cache, "k", longText)
+			Want(t, n.cache, "k", longText)
+			time.Sleep(time.Second) // for a heartbeat
+			Want(t, n.cache, "k", longText)
 			n.hasDecoded(t, 0)
 			if after := n.cache.Explain(t.Context(), "k").Local.Cost; after != before {
 				t.Errorf("L1 charges %d bytes, and before %d", after, before)
@@ -135,4 +137,27 @@ func TestReadsThatAvoidL1DecodeTheirOwnValue(t *testing.T) {
 			n.hasDecoded(t, 1)
 		})
 	}
+}
+
+func TestFormerValueSharesNoMemoryWithItsLoader(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		redis := StartMemory(t)
+		client := Open(t, OptionsFor(redis))
+		buffer := make([]byte, 0, 64)
+		cache := NewCache(t, client, nearcache.Config[[]byte]{
+			Codec: nearcache.Bytes(),
+			Load:  func(_ context.Context, key string) ([]byte, error) { return append(buffer[:0], key...), nil },
+		})
+		Get(t, cache, "a")
+		redis.Freeze(memory.All)
+		AwaitDown(t, client)
+		Get(t, cache, "a")
+		time.Sleep(2 * time.Second)
+		Get(t, cache, "b")
+		redis.Freeze(memory.None)
+		AwaitReady(t, client)
+		if got := string(Get(t, cache, "a")); got != "a" {
+			t.Errorf("got %q", got)
+		}
+	})
 }
