@@ -54,8 +54,9 @@ func (d *Detector) Queues() bool {
 	return (crowded || len(d.queue.first) > 0) && !d.queue.isOpen()
 }
 
-// AwaitIdle waits behind earlier callers until the process has no other work, or ctx ends.
-func (d *Detector) AwaitIdle(ctx context.Context) {
+// AwaitIdle waits behind earlier callers until the process has no other work, or ctx ends. The first caller also
+// leaves once closed returns an error.
+func (d *Detector) AwaitIdle(ctx context.Context, closed func() error) {
 	q := &d.queue
 	select {
 	case q.first <- struct{}{}:
@@ -63,7 +64,7 @@ func (d *Detector) AwaitIdle(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
-	for !q.isOpen() {
+	for !q.isOpen() && closed() == nil {
 		began := time.Now()
 		if background.Pause(ctx, idleSleep) != nil {
 			return

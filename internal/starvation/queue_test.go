@@ -36,9 +36,11 @@ func overload(d *starvation.Detector) {
 	}
 }
 
+func neverClosed() error { return nil }
+
 func timeOfAwaitIdle(ctx context.Context, d *starvation.Detector) time.Duration {
 	began := time.Now()
-	d.AwaitIdle(ctx)
+	d.AwaitIdle(ctx, neverClosed)
 	return time.Since(began)
 }
 
@@ -74,7 +76,7 @@ func TestQueueClosesAgainAfterAnIdleTurn(t *testing.T) {
 			if !d.Queues() {
 				t.Fatal("the queue stays open")
 			}
-			d.AwaitIdle(t.Context())
+			d.AwaitIdle(t.Context(), neverClosed)
 			time.Sleep(ms)
 		}
 	})
@@ -85,7 +87,7 @@ func TestReaderLeavesTheQueueWithItsContext(t *testing.T) {
 		d := busyFor(5)
 		var first sync.WaitGroup
 		defer first.Wait()
-		first.Go(func() { d.AwaitIdle(t.Context()) })
+		first.Go(func() { d.AwaitIdle(t.Context(), neverClosed) })
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), 30*ms)
 		defer cancel()

@@ -33,6 +33,7 @@ type node struct {
 	log    Logs
 
 	starved       atomic.Bool
+	busyUntil     atomic.Pointer[time.Time] // until then, a goroutine that yields is slightly late
 	yields, loads atomic.Int64
 	loadTime      atomic.Int64
 }
@@ -51,12 +52,7 @@ func newNode(t *testing.T, s setup) *node {
 		s.options(&options)
 	}
 	n.client = Open(t, options)
-	extension.NodeOf(n.client).Starvation.Yield = func() {
-		n.yields.Add(1)
-		if n.starved.Load() {
-			time.Sleep(lateness)
-		}
-	}
+	extension.NodeOf(n.client).Starvation.Yield = n.yield
 	s.config.Codec = nearcache.String()
 	if s.config.Load == nil {
 		s.config.Load = func(ctx context.Context, key string) (string, error) {
@@ -70,6 +66,16 @@ func newNode(t *testing.T, s setup) *node {
 	n.loads.Store(0)
 	time.Sleep(time.Second) // for some prompt heartbeats
 	return n
+}
+
+func (n *node) yield() {
+	n.yields.Add(1)
+	if n.starved.Load() {
+		time.Sleep(lateness)
+	}
+	if until := n.busyUntil.Load(); until != nil {
+		time.Sleep(min(lateness/3, time.Until(*until)))
+	}
 }
 
 // bothWays runs a test for a starved node, and for one with spare CPU time.

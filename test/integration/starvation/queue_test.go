@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
@@ -131,6 +133,20 @@ func TestFewMissesAreNotQueued(t *testing.T) {
 	})
 }
 
+// Such a client has no watermark, which is no fault.
+func TestHealthyNodeWithOnlyABusQueuesNoMiss(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		network := broadcast.NewNetwork(broadcast.NetworkOptions{})
+		onBus := NewBusNode(t, network, 0, func(string) (string, error) { return "old", nil })
+		n := &node{client: onBus.Client, cache: onBus.Cache}
+		extension.NodeOf(n.client).Starvation.Yield = n.yield
+		time.Sleep(5 * time.Second)
+		n.beBusy(t, 10*period)
+		_, err := n.cache.Get(within(t, 3*period), "cold")
+		Check(t, err)
+	})
+}
+
 // The node has CPU time left, and its loads are only slow.
 func TestQueueDoesNotLimitSlowLoads(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
@@ -160,6 +176,61 @@ func TestQueueDelaysNoHit(t *testing.T) {
 		Want(t, n.cache, "k", "old")
 		if took := time.Since(began); took > 0 {
 			t.Errorf("the stale hit took %v", took)
+		}
+	})
+}
+
+func TestQueueDelaysNoReadThatAsksOnlyL1(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
+		n.loseRedis(t)
+		n.beBusy(t, 10*period)
+		_, err := n.cache.Get(within(t, 3*period), "cold", nearcache.NoLoad(), nearcache.BypassRedis)
+		if !errors.Is(err, nearcache.ErrNotCached) {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestQueueDelaysNoReaderOfARunningLoad(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
+		n.loseRedis(t)
+		n.loadTime.Store(int64(6 * period))
+		leader := Reading(t.Context(), n.cache, "cold")
+		n.beBusy(t, 10*period)
+		_, err := n.cache.Get(within(t, 3*period), "cold")
+		Check(t, errors.Join(err, (<-leader).Err))
+	})
+}
+
+// Such a write first reads the generations of its tags.
+func TestQueueDelaysNoTaggedWrite(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
+		config := nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "tagged:"}
+		tagged, err := nearcache.NewTagged(n.client, config, Tenants)
+		Check(t, err)
+		n.reconnect(t)
+		n.beBusy(t, 10*period)
+		Check(t, tagged.Set(within(t, 3*period), "7/42", "new"))
+		Check(t, tagged.Delete(within(t, 3*period), "8/42"))
+	})
+}
+
+func TestCloseEndsTheWaitInTheQueue(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
+		n.reconnect(t)
+		n.beBusy(t, time.Minute)
+		answers := []<-chan Answer{Reading(t.Context(), n.cache, "cold"), Reading(t.Context(), n.cache, "colder")}
+		synctest.Wait()
+		began := time.Now()
+		Check(t, n.cache.Close(t.Context()))
+		for _, answer := range answers {
+			if err := (<-answer).Err; !errors.Is(err, nearcache.ErrClosed) || time.Since(began) > period {
+				t.Errorf("got %v after %v", err, time.Since(began))
+			}
 		}
 	})
 }
@@ -200,4 +271,29 @@ func TestQueuedReaderGetsNoDeletedValue(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The overload has ended, but the queue still has a reader. Its turns are neither idle nor late. A second reader leaves
+// it just after FailSafe's answer was due, and has no time to check for deletions.
+func TestReaderFromTheEndOfTheQueueGetsNoDeletedValue(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, withFailSafe)
+		n.startMisses(t, 20)
+		n.missDeletion(t)
+		n.starved.Store(false)
+		AwaitDown(t, n.client)
+		time.Sleep(2 * time.Second)
+		n.redis.DelayReplies(ms)
+		for range 5 {
+			time.Sleep(period)
+			n.wakeLate(t.Context())
+		}
+		n.busyUntil.Store(new(time.Now().Add(342 * ms)))
+		first := Reading(t.Context(), n.cache, "cold")
+		time.Sleep(250 * ms)
+		if value, _ := n.cache.Get(within(t, period), "k"); value == "old" {
+			t.Error("the deleted item is served")
+		}
+		<-first
+	})
 }
