@@ -102,7 +102,7 @@ func TestServeStaleBehindTheNextLink(t *testing.T) {
 		options.MaxStaleness, options.OnDisconnect, options.StaleLimit = Bound, nearcache.ServeStale, Endless
 		n.Client = Open(t, options)
 		t.Cleanup(stop.Release) // before the client is closed
-		n.Cache = NewCache(t, n.Client, nearcache.Config[string]{Codec: stopping(stop)})
+		n.Cache = NewCache(t, n.Client, stopping(stop))
 		n.Write(t, "old")
 		Warm(t, n.Cache, "k", "old")
 		n.Proxy.RefuseLinks(true)

@@ -124,7 +124,7 @@ func TestRefillAgainst(t *testing.T) {
 			n := &Network{Server: server, Proxy: StartProxy(t, server)}
 			n.Client = Open(t, OptionsFor(n.Proxy))
 			t.Cleanup(stop.Release) // before the client is closed
-			n.Cache = NewCache(t, n.Client, nearcache.Config[string]{Codec: stopping(stop)})
+			n.Cache = NewCache(t, n.Client, stopping(stop))
 			n.Write(t, "old")
 			Warm(t, n.Cache, "k", "old")
 			n.Proxy.RefuseLinks(true)

@@ -29,13 +29,14 @@ func startServing(t *testing.T, prefixes ...string) *servingNode {
 	return n
 }
 
-// stopping returns a codec that holds up the refill at the first value.
-func stopping(stop *Checkpoint) nearcache.Codec[string] {
-	return nearcache.Codec[string]{
-		Encode: func(value string) ([]byte, error) { return []byte(value), nil },
-		Decode: func(data []byte) (string, error) {
+// stopping returns the config of a cache that holds up the refill at the first value. A codec could not, because an
+// unchanged value is not decoded.
+func stopping(stop *Checkpoint) nearcache.Config[string] {
+	return nearcache.Config[string]{
+		Codec: nearcache.String(),
+		Entry: func(string, string) nearcache.EntryOptions {
 			stop.Pass()
-			return string(data), nil
+			return nearcache.EntryOptions{}
 		},
 	}
 }
@@ -55,7 +56,7 @@ func (n *servingNode) relinked(t *testing.T, meanwhile func()) {
 func TestServeStaleForgetsWhatIsDeleted(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		n := startServing(t)
-		n.Cache = NewCache(t, n.Client, nearcache.Config[string]{Codec: stopping(n.refilling)})
+		n.Cache = NewCache(t, n.Client, stopping(n.refilling))
 		n.Write(t, "old")
 		n.Server.Do(t, "SET", Prefix+"deleted", "old")
 		Fence(t, n.Client)
@@ -75,7 +76,7 @@ func TestServeStaleForgetsWhatIsDeleted(t *testing.T) {
 func TestServeStaleThroughTwoLosses(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		n := startServing(t)
-		n.Cache = NewCache(t, n.Client, nearcache.Config[string]{Codec: stopping(n.refilling)})
+		n.Cache = NewCache(t, n.Client, stopping(n.refilling))
 		n.Write(t, "old")
 		Warm(t, n.Cache, "k", "old")
 		n.relinked(t, func() { n.Write(t, "new") })
@@ -91,7 +92,9 @@ func TestServeStaleIsNotForUntrackedItems(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		n := startServing(t, "other:")
 		n.Cache = StringCache(t, n.Client, nil)
-		other := NewCache(t, n.Client, nearcache.Config[string]{Name: "other", Prefix: "other:", Codec: stopping(n.refilling)})
+		config := stopping(n.refilling)
+		config.Name, config.Prefix = "other", "other:"
+		other := NewCache(t, n.Client, config)
 		n.Write(t, "old")
 		n.Server.Do(t, "SET", "other:k", "v")
 		Fence(t, n.Client)
@@ -148,7 +151,7 @@ func TestServeStaleIsNotForALinkThatMissedWrites(t *testing.T) {
 		options.OnDisconnect, options.StaleLimit = nearcache.ServeStale, Endless
 		client := Open(t, options)
 		t.Cleanup(stop.Release) // before the client is closed
-		cache := NewCache(t, client, nearcache.Config[string]{Codec: stopping(stop)})
+		cache := NewCache(t, client, stopping(stop))
 		server.Do(t, "SET", Prefix+"k", "old")
 		Fence(t, client)
 		Warm(t, cache, "k", "old")
