@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
+	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -113,5 +114,22 @@ func TestReaderWithoutDeadlineGetsTheLoadOfAStalledNode(t *testing.T) {
 		if got, err := cache.Get(t.Context(), "k"); got != "k" {
 			t.Errorf("got %q, %v", got, err)
 		}
+	})
+}
+
+// A keepalive is no value of an item, so one that times out needs no deletion.
+func TestLateKeepaliveLeavesNothingPending(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		client := Open(t, OptionsFor(server))
+		cache := StringCache(t, client, func(context.Context, string) (string, error) {
+			server.Freeze(memory.All)
+			time.Sleep(3 * time.Second)
+			server.Kill()
+			return "v", nil
+		})
+		Want(t, cache, "k", "v")
+		time.Sleep(time.Minute)
+		Check(t, client.WaitPending(Bounded(t)))
 	})
 }
