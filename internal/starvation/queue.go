@@ -16,8 +16,8 @@ import (
 // has begun comes first, and a reader that runs out of time in the queue has cost almost nothing. The queue leaves no
 // CPU time unused, and does not limit how many misses wait for Redis or for a loader.
 //
-// Its victim is a process that has many misses, and that other work keeps busy all the time. Those misses wait for
-// maxLateTurns in vain, once in each busyTime.
+// Its victim is a process that has many misses, and that other work keeps busy. So the queue gives up after a few late
+// turns. It tries longer only after an idle turn, which shows that the process has no such work.
 
 const (
 	manyMisses = 16 // fewer running misses cannot be why the process is late
@@ -26,15 +26,20 @@ const (
 	idleTurn  = 4 * time.Millisecond // the process is idle if that sleep and a wait behind the others take no longer
 
 	idleTime = time.Millisecond // how long the queue stays open after an idle turn
-	busyTime = time.Minute      // how long it stays open after maxLateTurns without one
+	busyTime = time.Second      // how long it stays open after it has given up
+
+	trialTurns  = 3  // the late turns after which the queue gives up
+	provenTurns = 10 // the same, within proofTime after an idle turn
+	proofTime   = 10 * time.Second
 )
 
 // A queue holds readers back until the process is idle.
 type queue struct {
 	openUntil atomic.Pointer[time.Time]
 
-	first     chan struct{} // full while a reader waits; that reader takes the turns, and owns lateTurns
+	first     chan struct{} // full while a reader waits; that reader takes the turns, and owns the fields below
 	lateTurns int
+	lastIdle  time.Time // zero after the queue has given up
 }
 
 func (q *queue) isOpen() bool {
@@ -42,9 +47,21 @@ func (q *queue) isOpen() bool {
 	return until != nil && time.Now().Before(*until)
 }
 
-func (q *queue) open(period time.Duration) {
-	q.lateTurns = 0
-	q.openUntil.Store(new(time.Now().Add(period)))
+func (q *queue) noteIdleTurn() {
+	q.lateTurns, q.lastIdle = 0, time.Now()
+	q.openUntil.Store(new(q.lastIdle.Add(idleTime)))
+}
+
+func (q *queue) noteLateTurn() {
+	limit := trialTurns
+	if time.Since(q.lastIdle) < proofTime {
+		limit = provenTurns
+	}
+	q.lateTurns++
+	if q.lateTurns >= limit {
+		q.lateTurns, q.lastIdle = 0, time.Time{}
+		q.openUntil.Store(new(time.Now().Add(busyTime)))
+	}
 }
 
 // Queues reports whether a new miss should call AwaitIdle: the process is overloaded and has many misses, or readers
@@ -71,11 +88,9 @@ func (d *Detector) AwaitIdle(ctx context.Context, closed func() error) {
 		}
 		d.Yield()
 		if time.Since(began) <= idleTurn {
-			q.open(idleTime)
+			q.noteIdleTurn()
 			return
 		}
-		if q.lateTurns++; q.lateTurns == maxLateTurns {
-			q.open(busyTime)
-		}
+		q.noteLateTurn()
 	}
 }

@@ -16,10 +16,12 @@ import (
 
 const lateTurn = 100 * ms
 
-// busyFor returns the detector of a process whose next turns are late.
+// busyFor returns the detector of a process that has just had an idle turn, and whose next turns are late.
 func busyFor(turns int64) *starvation.Detector {
 	d := starvation.New(slog.New(slog.DiscardHandler))
 	d.Misses.Store(100)
+	d.AwaitIdle(context.Background(), neverClosed)
+	time.Sleep(ms)
 	var taken atomic.Int64
 	d.Yield = func() {
 		if taken.Add(1) <= turns {
@@ -98,22 +100,30 @@ func TestReaderLeavesTheQueueWithItsContext(t *testing.T) {
 }
 
 // The queue's victim: other work keeps the process busy. The late turns of impatient readers add up.
-func TestQueueGivesUpOnAProcessThatIsNeverIdle(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
-		d := busyFor(1000)
-		for range 2 {
-			var waited time.Duration
-			for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(ms) {
+func TestQueueGivesUpOnABusyProcess(t *testing.T) {
+	for name, test := range map[string]struct {
+		sinceIdle time.Duration
+		turns     []time.Duration // until the queue gives up, each time
+	}{
+		"idle a moment ago": {ms, []time.Duration{10, 3, 3}},
+		"idle long ago":     {time.Minute, []time.Duration{3, 3}},
+	} {
+		virtualtime.Test(t, func(t *testing.T) {
+			d := busyFor(1000)
+			time.Sleep(test.sinceIdle)
+			for _, turns := range test.turns {
 				overload(d)
-				if d.Queues() {
-					ctx, cancel := context.WithTimeout(t.Context(), 3*lateTurn)
-					waited += timeOfAwaitIdle(ctx, d)
+				began := time.Now()
+				for ; d.Queues(); d.WokeLate(time.Now().Add(-lateTurn)) {
+					ctx, cancel := context.WithTimeout(t.Context(), lateTurn/2)
+					d.AwaitIdle(ctx, neverClosed)
 					cancel()
 				}
+				if waited := time.Since(began); waited != turns*lateTurn {
+					t.Errorf("%s: readers have waited for %v", name, waited)
+				}
+				time.Sleep(time.Second)
 			}
-			if waited != 20*lateTurn {
-				t.Errorf("readers have waited for %v in one minute", waited)
-			}
-		}
-	})
+		})
+	}
 }

@@ -58,12 +58,18 @@ func (n *node) startMisses(t *testing.T, count int) {
 	synctest.Wait()
 }
 
-// beBusy gives the node many misses, and makes it overloaded. It is idle only after a time.
+func (n *node) beIdle(t *testing.T) {
+	extension.NodeOf(n.client).Starvation.AwaitIdle(t.Context(), func() error { return nil })
+}
+
+// beBusy gives the node many misses, and makes it overloaded. It has just been idle, and is so again after a time.
 func (n *node) beBusy(t *testing.T, lasts time.Duration) {
 	t.Helper()
 	n.startMisses(t, 20)
-	n.overload(t)
+	n.starved.Store(false)
+	n.beIdle(t)
 	n.starved.Store(true)
+	n.overload(t)
 	time.AfterFunc(lasts, func() { n.starved.Store(false) })
 }
 
@@ -129,6 +135,23 @@ func TestFewMissesAreNotQueued(t *testing.T) {
 			n.source.Set(key, "old")
 			_, err := n.cache.Get(within(t, period/2), key)
 			Check(t, err)
+		}
+	})
+}
+
+// The node has many misses, but its own work is why it is never idle.
+func TestAlwaysBusyNodeMeetsItsDeadlinesAfterAReconnect(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
+		n.reconnect(t)
+		n.startMisses(t, 20)
+		n.starved.Store(true)
+		n.overload(t)
+		for _, key := range Numbered("item", 50) {
+			n.source.Set(key, "old")
+			_, err := n.cache.Get(within(t, 4*period), key)
+			Check(t, err)
+			time.Sleep(period)
 		}
 	})
 }
@@ -284,13 +307,14 @@ func TestReaderFromTheEndOfTheQueueGetsNoDeletedValue(t *testing.T) {
 		AwaitDown(t, n.client)
 		time.Sleep(2 * time.Second)
 		n.redis.DelayReplies(ms)
+		n.beIdle(t)
 		for range 5 {
 			time.Sleep(period)
 			n.wakeLate(t.Context())
 		}
-		n.busyUntil.Store(new(time.Now().Add(342 * ms)))
+		n.busyUntil.Store(new(time.Now().Add(302 * ms)))
 		first := Reading(t.Context(), n.cache, "cold")
-		time.Sleep(250 * ms)
+		time.Sleep(210 * ms)
 		if value, _ := n.cache.Get(within(t, period), "k"); value == "old" {
 			t.Error("the deleted item is served")
 		}
