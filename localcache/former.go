@@ -2,9 +2,9 @@ package localcache
 
 import "unsafe"
 
-// Former returns the value of k even if [View.Get] refuses it only because nothing confirms it, and the cost that it was
-// filled with, rounded up. The value may be outdated by any amount. A caller that gets the same data again can fill it in
-// place of a new copy. Former is not counted as a read.
+// Former returns the value of k, even if [View.Get] refuses it because nothing confirms it. The value may be outdated
+// by any amount. A caller that gets the same data again can fill that value in place of a new copy, with the returned
+// cost. Former is not counted as a read.
 //
 // Former finds stale entries, and those from before a disconnect. In a shard without a watermark (see
 // [Shard.RenewUnconfirmed]), it also finds an expired entry until 10 s after its fill.

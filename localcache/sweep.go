@@ -55,8 +55,8 @@ func (c *Cache) sweepEntry(e *header, now Instant, closedViews map[uint32]struct
 func (t *shardTable) retains(o origin) bool { return t != nil && (t.has(o) || t.keeps(o)) }
 
 // hasOutlived reports whether an entry has expired, and is of no use to [View.Former] either. The entries of a shard
-// without a watermark expire early only because nothing confirms them, so they stay until they are a
-// sweepInterval old. t may be nil.
+// without a watermark expire early only because nothing confirms them, so they stay until they are a sweepInterval
+// old. t may be nil.
 func (t *shardTable) hasOutlived(e *header, now Instant) bool {
 	if now < e.deadline {
 		return false

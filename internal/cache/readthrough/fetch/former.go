@@ -8,9 +8,9 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// While Redis is down or its heartbeats are late, L1 still holds values that it may not serve. The node loads or fetches
-// them again, and most are unchanged. Decoding is the largest cost of such a miss, so a flight that gets the same bytes
-// takes the former value instead. That value may be outdated, but equal bytes prove that it is not.
+// While Redis is down or its heartbeats are late, L1 still holds values that it may not serve. The node loads or
+// fetches them again, and most are unchanged. Decoding is the largest cost of such a miss, so a flight that gets the
+// same bytes takes the former value instead. Equal bytes prove that this value is not outdated.
 //
 // Readers already have a former value. So it is neither clipped nor measured again: see Measure.
 
