@@ -33,7 +33,6 @@ type node struct {
 	log    Logs
 
 	starved       atomic.Bool
-	busyUntil     atomic.Pointer[time.Time] // until then, a goroutine that yields is slightly late
 	yields, loads atomic.Int64
 	loadTime      atomic.Int64
 }
@@ -72,9 +71,6 @@ func (n *node) yield() {
 	n.yields.Add(1)
 	if n.starved.Load() {
 		time.Sleep(lateness)
-	}
-	if until := n.busyUntil.Load(); until != nil {
-		time.Sleep(min(lateness/3, time.Until(*until)))
 	}
 }
 

@@ -111,3 +111,29 @@ func TestOverloadedNodeServesNoDeletedItem(t *testing.T) {
 		}
 	})
 }
+
+// A batch job keeps the node busy, so a miss that waited for an idle moment would only lose time.
+func TestOverloadedNodeLoadsAtOnceWhileRedisIsDown(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newNode(t, setup{})
+		n.redis.Freeze(memory.All)
+		defer n.redis.Freeze(memory.None)
+		AwaitDown(t, n.client)
+		Want(t, n.cache, "k", "old")
+		n.starved.Store(true)
+		n.overload(t)
+		const loadTime = 350 * ms
+		n.loadTime.Store(int64(loadTime))
+		var reads sync.WaitGroup
+		for _, key := range Numbered("item", 50) {
+			n.source.Set(key, "old")
+			reads.Go(func() {
+				if _, err := n.cache.Get(within(t, loadTime+2*lateness), key); err != nil {
+					t.Error(err)
+				}
+			})
+			time.Sleep(ms)
+		}
+		reads.Wait()
+	})
+}
