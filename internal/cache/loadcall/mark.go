@@ -11,6 +11,7 @@ import (
 // A Mark is the order that a context demands of its reads: see package causal. The zero Mark demands none.
 type Mark struct {
 	IsSet     bool
+	IsMessage bool               // the reads follow a message, and not a session's token
 	NotBefore localcache.Instant // the reads must see every write that was acknowledged before this instant
 	Call      *Call              // the loader or Compute that makes the reads; nil for a causal.Event
 }
@@ -22,7 +23,7 @@ func (m Mark) IsEvent() bool { return m.IsSet && m.Call == nil }
 func MarkOf(ctx context.Context) Mark {
 	switch found := causal.Of(ctx).(type) {
 	case *causal.Event:
-		return Mark{IsSet: true, NotBefore: localcache.At(found.At).Add(-readpolicy.Fresh)}
+		return Mark{IsSet: true, IsMessage: !found.OfSession, NotBefore: localcache.At(found.At).Add(-readpolicy.Fresh)}
 	case *Call:
 		if !found.ended.Load() {
 			return Mark{IsSet: true, NotBefore: found.NotBefore, Call: found}

@@ -30,6 +30,7 @@ const (
 	NoLoad     // the read only looks at what is cached; it comes with NoStore
 	Nested     // a loader or a Compute makes the read
 	ordered    // the read obeys a loadcall.Mark: it is nested, or follows a message or a session's token
+	inHandler  // that mark is a message's
 	Recorded   // the read is an input of a derived value
 	Untracked  // Redis sends no invalidations for the cache
 	Closed     // the cache is closing
@@ -134,6 +135,8 @@ func flagsOf(mark loadcall.Mark, o Options) Flags {
 	switch {
 	case mark.IsEvent() && o.Flags&ForWrite != 0:
 		return 0 // a write compares with Redis anyway, so a handler that only writes waits for no fence
+	case mark.IsMessage:
+		return ordered | inHandler
 	case mark.IsEvent():
 		return ordered
 	case mark.Call.Inputs == nil:
@@ -154,6 +157,9 @@ func (q Query) Flags() Flags { return q.flags }
 
 // IsOrdered reports whether the read obeys the loadcall.Mark of its context.
 func (q Query) IsOrdered() bool { return q.flags&ordered != 0 }
+
+// FollowsMessage reports whether a handler makes the read, and leaves its freshness to the message.
+func (q Query) FollowsMessage() bool { return q.flags&(inHandler|Bounded|BypassL1) == inHandler }
 
 // AsksRedis reports whether the read may use Redis.
 func (q Query) AsksRedis() bool { return q.flags&BypassRedis == 0 }
