@@ -16,10 +16,11 @@ import (
 type nextStep uint8
 
 const (
-	finish        nextStep = iota // the read returns its answer or its error
-	awaitProgress                 // it waits until the mirror has read a batch of keys, or has ended a scan
-	sendFence                     // it waits for the invalidations that are under way
-	askRedis                      // it fetches its key itself
+	finish         nextStep = iota // the read returns its answer or its error
+	awaitProgress                  // it waits until the mirror has read a batch of keys, or has ended a scan
+	awaitReconnect                 // it pauses, because the tracking connection is down
+	sendFence                      // it waits for the invalidations that are under way
+	askRedis                       // it fetches its key itself
 )
 
 // A verdict is the result of one attempt. The zero verdict means that the answer is current.
@@ -124,8 +125,10 @@ func (m *mirror) judgeUncovered(q *query, s state) verdict {
 	switch cause := cmp.Or(q.unfetched(), untracked, m.stats.Err, errRescans); {
 	case errors.Is(untracked, tracking.ErrNoTracking):
 		return m.notYet(q, finish, untracked)
-	case untracked != nil && (q.key == "" || q.fetchFailed()):
+	case untracked != nil && (q.key == "" || q.fetchFailed()) && localcache.Now() >= q.waitsUntil:
 		return m.notYet(q, finish, cause)
+	case untracked != nil && q.key == "":
+		return m.notYet(q, awaitReconnect, cause)
 	case q.key == "":
 		return m.notYet(q, awaitProgress, cause)
 	default:

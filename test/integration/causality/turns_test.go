@@ -83,7 +83,11 @@ func TestAQuietTopicWaitsForNoTurn(t *testing.T) {
 				f := newFleet(t)
 				a := open(f)
 				f.settle(a)
-				if lag := f.pace(c.messages, c.interval, f.want(a, "old")); lag > fenceTime {
+				lag := f.pace(c.messages, c.interval, func(ctx context.Context) {
+					time.Sleep(time.Nanosecond) // as on a real clock; otherwise each lookup of a tagged read would fence
+					f.want(a, "old")(ctx)
+				})
+				if lag > fenceTime {
 					t.Errorf("a handler ended %v after its message", lag)
 				}
 			})
