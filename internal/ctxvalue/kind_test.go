@@ -2,8 +2,10 @@ package ctxvalue
 
 import (
 	"database/sql"
+	"database/sql/driver"
 	"io"
 	"log/slog"
+	"sync"
 	"testing"
 )
 
@@ -57,5 +59,56 @@ func TestKindOfEmbeddedQueries(t *testing.T) {
 	}
 	if got := KindOf(new(Queries)); got != Plain {
 		t.Errorf("an empty wrapper has the kind %d, want %d", got, Plain)
+	}
+}
+
+func TestMayHoldTransaction(t *testing.T) {
+	t.Parallel()
+	type Queries struct{ db querier }
+	type byValue struct{ *sql.Tx }
+	type work struct {
+		tx      *sql.Tx
+		driver  driver.Tx
+		wrapped byValue
+		queries *Queries
+	}
+	tx := new(sql.Tx)
+	for name, test := range map[string]struct {
+		data any
+		want bool
+	}{
+		"a transaction":            {tx, true},
+		"a pointer in a field":     {&work{tx: tx}, true},
+		"an interface in a field":  {&work{driver: tx}, true},
+		"a struct in a field":      {&work{wrapped: byValue{tx}}, true},
+		"queries in a transaction": {&work{queries: &Queries{tx}}, true},
+		"queries on the pool":      {&work{queries: &Queries{new(sql.DB)}}, false},
+		"empty fields":             {new(work), false},
+		"a nil pointer":            {(*work)(nil), false},
+		"nothing":                  {nil, false},
+	} {
+		if got := MayHoldTransaction(test.data); got != test.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
+// The race detector is the judge.
+func TestMayHoldTransactionBesideAWriter(t *testing.T) {
+	t.Parallel()
+	var work struct {
+		sync.Mutex
+		tx *sql.Tx
+	}
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		work.Lock()
+		defer work.Unlock()
+		work.tx = new(sql.Tx)
+	})
+	MayHoldTransaction(&work)
+	writer.Wait()
+	if !MayHoldTransaction(&work) {
+		t.Error("the transaction is not seen")
 	}
 }

@@ -133,9 +133,6 @@ var guarantees = []guarantee{
 	// late_caches.go
 	{name: "a late cache gets its invalidations", class: wrongAnswer, ofWhole: checkLateCaches},
 
-	// transfers.go
-	{name: "each transfer moves one unit", class: wrongAnswer, ofWhole: checkTransfers},
-
 	// check_derived.go
 	{name: "errors of derived values have a cause", class: wrongAnswer, readers: derivedReader, ofRead: checkDerivedError},
 	{name: "one computation per key", class: cost, ofWhole: checkCoalesced},

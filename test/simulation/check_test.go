@@ -192,13 +192,6 @@ var mutants = map[string]mutant{
 		scenario{options: []string{"late caches"}, steps: []step{{do: cutLink, lasts: 50 * ms}}},
 		func(h *history, _ []*read) { h.lateReads[0].read = "older" },
 	},
-	"each transfer moves one unit": {
-		scenario{options: []string{"Store and Remove"}, steps: []step{{do: invalidate}}},
-		func(h *history, _ []*read) {
-			h.transfers[1].left[0]--
-			h.transfers[0].ended.at = h.transfers[0].stored.at + keptFor - ms // just too short for an excuse
-		},
-	},
 
 	"nodes start and recover":                  {scenario{}, func(h *history, _ []*read) { h.refusals = []error{nearcache.ErrNoTracking} }},
 	"calls do not panic":                       {repeated(0), func(_ *history, reads []*read) { _ = reads[0].survive(func() error { panic("broken") }) }},

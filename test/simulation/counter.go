@@ -25,9 +25,6 @@ type counter struct {
 	bus    *broadcast.Bus // only under RequireBus
 	client *nearcache.Client
 	cache  *nearcache.Cache[int]
-
-	accounts *nearcache.Cache[int] // see transfers.go
-	options  nearcache.Options
 }
 
 // An increment is a commit of the counter's Store.
@@ -50,24 +47,15 @@ func (w *world) openCounter(n *node, options nearcache.Options) (err error) {
 		return nil
 	}
 	options.Prefixes, options.Bus, options.Canary, options.Verify = []string{counterPrefix}, nil, 0, nearcache.Verify{}
-	n.counter, err = w.newCounter(w.ctx, options)
-	return err
-}
-
-// newCounter opens a client with its caches. Close the result, also after an error.
-func (w *world) newCounter(ctx context.Context, options nearcache.Options) (c counter, err error) {
-	c.options = options
+	c := &n.counter
 	if w.requiresBus() {
 		if c.bus, err = broadcast.New(busOptions(w.counterNetwork.Transport())); err != nil {
-			return c, err
+			return err
 		}
 		options.Bus = c.bus
 	}
-	if c.client, err = nearcache.Open(ctx, options); err != nil {
-		return c, err
-	}
-	if c.accounts, err = w.openAccounts(c.client); err != nil {
-		return c, err
+	if c.client, err = nearcache.Open(w.ctx, options); err != nil {
+		return err
 	}
 	query := func(ctx context.Context) error {
 		var fault action
@@ -88,7 +76,7 @@ func (w *world) newCounter(ctx context.Context, options nearcache.Options) (c co
 			return background.Pause(ctx, storeTime/2)
 		},
 	})
-	return c, err
+	return err
 }
 
 // startIncrements starts the calls that accompany a write step. Faults make them fail, which checkCounter allows.
@@ -97,7 +85,6 @@ func (w *world) startIncrements(s step) {
 	if own.cache == nil {
 		return
 	}
-	w.startTransfers(s)
 	for _, n := range w.fleet {
 		w.startCaller(func() {
 			c := new(call)

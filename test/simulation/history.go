@@ -39,7 +39,6 @@ type history struct {
 	losses        []*loss
 	computations  []*computation
 	increments    []increment
-	transfers     []*transfer
 	items         map[item]*timeline
 	commands      [][]sent // by node
 	mirrorFetches []mirrorFetch

@@ -38,7 +38,6 @@ type stage struct {
 	counterNetwork *broadcast.Network // has no faults
 	fleet          []*node
 	source         source
-	bank           bank
 	user           user
 	copies         onlyCopies
 	rollout        rollout
@@ -61,7 +60,7 @@ func run(t *testing.T, s scenario) (h *history) {
 		settings := settingsOf(s.options)
 		ctx, cancel := context.WithCancel(t.Context())
 		w := &world{settings, &stage{
-			recorder: newRecorder(settings), ctx: ctx, bank: newBank(),
+			recorder: newRecorder(settings), ctx: ctx,
 			redisServer: memory.New(), network: broadcast.NewNetwork(broadcast.NetworkOptions{}), counterNetwork: broadcast.NewNetwork(broadcast.NetworkOptions{}),
 			source: source{rows: map[item]row{}, replaced: map[item]replacement{}, lastVersion: initialVersion},
 		}}

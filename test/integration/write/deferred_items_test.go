@@ -152,11 +152,10 @@ func TestStoreAndRemoveInAScope(t *testing.T) {
 			Check(t, own.DeleteMany(ctx, []string{"1", "2"}))
 			wantRow(ctx, t, own, "1", "removed")
 			wantRow(t.Context(), t, other, "1", "old")
-			_, err := own.Update(ctx, "2", func(current string, _ bool) (string, error) { return current + " twice", nil })
-			return err
+			return own.Set(ctx, "2", "restored")
 		})
 		wantRow(t.Context(), t, other, "1", "removed", nearcache.Fresh())
-		wantRow(t.Context(), t, other, "2", "removed twice", nearcache.Fresh())
+		wantRow(t.Context(), t, other, "2", "restored", nearcache.Fresh())
 
 		db.rollBack(t, func(ctx context.Context) error { return own.Set(ctx, "3", "uncommitted") })
 		wantRow(t.Context(), t, other, "3", "old", nearcache.Fresh())

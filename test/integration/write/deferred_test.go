@@ -51,6 +51,11 @@ func (db *table) transact(ctx context.Context, do func(context.Context) error) (
 	})
 }
 
+func inScope(ctx context.Context, run func(context.Context) error) error {
+	_, err := nearcache.DeferInvalidations(ctx, run)
+	return err
+}
+
 // commit is transact for a transaction that must succeed, and leave nothing to do.
 func (db *table) commit(t *testing.T, do func(context.Context) error) {
 	t.Helper()

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/go-nearcache/nearcache"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
@@ -84,37 +83,4 @@ func TestCorrectInvalidationsAreNotLogged(t *testing.T) {
 		})
 		wantLogged(0)
 	})
-}
-
-func TestUpdateInATransactionIsLoggedOnce(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		client, wantLogged := openCounting(t, "FOR UPDATE")
-		db := new(table)
-		config := db.config()
-		config.Store = db.store
-		cache := NewCache(t, client, config)
-		update := func(ctx context.Context) error {
-			_, err := cache.Update(ctx, "1", func(row string, _ bool) (string, error) { return row + "!", nil })
-			return err
-		}
-		Check(t, inScope(t.Context(), update)) // Store commits by itself
-		wantLogged(0)
-		db.commit(t, update)
-		db.commit(t, update)
-		wantLogged(1)
-	})
-}
-
-func TestScopeThatOutlastsItsLockIsLoggedOnce(t *testing.T) {
-	for lasts, warnings := range map[time.Duration]int{time.Minute - renewal: 0, time.Minute + 2*renewal: 1} {
-		RunVirtual(t, lasts.String(), func(t *testing.T) {
-			client, wantLogged := openCounting(t, "DeferInvalidations has outlasted the lock")
-			a := newAccount(t)
-			n := accountNode{Cache: NewCache(t, client, nearcache.Config[int64]{Load: a.load, Store: a.store})}
-			for range 2 {
-				a.transact(t.Context(), n.add(1), work(lasts))
-			}
-			wantLogged(warnings)
-		})
-	}
 }

@@ -14,7 +14,17 @@ import (
 
 // These tests cover the writes that have a transaction in their context, but no scope.
 
-const lastRecheck = 10 * repeat.Delay
+const (
+	lastRecheck = 10 * repeat.Delay
+	noWait      = 100 * time.Millisecond // more than the round trips of a few calls
+)
+
+func wantWithin(t *testing.T, began time.Time, limit time.Duration) {
+	t.Helper()
+	if took := time.Since(began); took > limit {
+		t.Errorf("it took %v, want at most %v", took, limit)
+	}
+}
 
 // request returns the context of a request that is in a transaction, and the function that ends the request.
 func request(t *testing.T) (context.Context, context.CancelFunc) {
@@ -196,30 +206,5 @@ func TestStoreInATransactionIsRechecked(t *testing.T) {
 		if loads := db.loads.Load(); loads != 1 {
 			t.Errorf("%d loads, want 1", loads)
 		}
-	})
-}
-
-// A mongoSession may be outside a transaction.
-type mongoSession struct{}
-
-func (*mongoSession) AbortTransaction(context.Context) error { return nil }
-
-func TestUpdateInATransactionNeedsAScope(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		a := newAccount(t)
-		n := a.open()
-		err := a.attempt(t.Context(), n.add(100))
-		if !errors.Is(err, errors.ErrUnsupported) {
-			t.Errorf("got %v, want ErrUnsupported", err)
-		}
-		Mentions(t, err, "DeferInvalidations")
-		a.transact(t.Context(), n.add(1))
-		a.want(1)
-
-		db := new(table)
-		config := db.config()
-		config.Prefix, config.Store = Prefix+"mongo:", db.store
-		inSession := context.WithValue(t.Context(), transactionKey{}, new(mongoSession))
-		Check(t, update(inSession, NewCache(t, Open(t, OptionsFor(a.server)), config), "k", "new"))
 	})
 }

@@ -34,7 +34,7 @@ var (
 
 type txKey struct{}
 
-// A node has a cache whose loader and Store use the transaction of their context.
+// A node has a cache whose loader uses the transaction of their context.
 type node struct {
 	db        *sql.DB
 	cache     *nearcache.Cache[int]
@@ -43,7 +43,7 @@ type node struct {
 
 func openNode(t *testing.T, db *sql.DB, options nearcache.Options, isolation sql.IsolationLevel) *node {
 	n := &node{db: db, isolation: isolation}
-	config := nearcache.Config[int]{Load: n.load, Store: n.store, LoadTimeout: time.Minute}
+	config := nearcache.Config[int]{Load: n.load, LoadTimeout: time.Minute}
 	n.cache = harness.NewCache(t, harness.Open(t, options), config)
 	return n
 }
@@ -57,30 +57,21 @@ func (n *node) load(ctx context.Context, _ string) (value int, err error) {
 	return value, err
 }
 
-func (*node) store(ctx context.Context, _ string, value int) error {
-	_, err := ctx.Value(txKey{}).(*sql.Tx).ExecContext(ctx, "UPDATE counter SET value = $1", value)
-	return err
-}
-
-// An increment adds 1 in the transaction of its context.
-type increment func(*node, context.Context) error
-
-func (n *node) withUpdate(ctx context.Context) error {
-	_, err := n.cache.Update(ctx, key, func(value int, _ bool) (int, error) { return value + 1, nil })
-	return err
-}
-
-func (n *node) withRowLock(ctx context.Context) error {
+// increment adds 1 in the transaction of its context.
+func (n *node) increment(ctx context.Context) error {
 	var value int
 	tx := ctx.Value(txKey{}).(*sql.Tx)
 	if err := tx.QueryRowContext(ctx, "SELECT value FROM counter FOR UPDATE").Scan(&value); err != nil {
 		return err
 	}
-	return errors.Join(n.store(ctx, key, value+1), n.cache.Invalidate(ctx, key))
+	if _, err := tx.ExecContext(ctx, "UPDATE counter SET value = $1", value+1); err != nil {
+		return err
+	}
+	return n.cache.Invalidate(ctx, key)
 }
 
 // attempt runs one transaction. It commits unless the increment fails or ending is an error.
-func (n *node) attempt(ctx context.Context, add increment, ending error) error {
+func (n *node) attempt(ctx context.Context, ending error) error {
 	tx, err := n.db.BeginTx(ctx, &sql.TxOptions{Isolation: n.isolation})
 	if err != nil {
 		return err
@@ -90,7 +81,7 @@ func (n *node) attempt(ctx context.Context, add increment, ending error) error {
 	if _, err := tx.ExecContext(ctx, "SELECT 1"); err != nil {
 		return err
 	}
-	if err := add(n, context.WithValue(ctx, txKey{}, tx)); err != nil {
+	if err := n.increment(context.WithValue(ctx, txKey{}, tx)); err != nil {
 		return err
 	}
 	if ending != nil {
@@ -129,16 +120,15 @@ type shape struct {
 	connections int // of both nodes together
 }
 
-// The manual advises the first shape, which also works if the requests outnumber the connections.
 var shapes = []shape{
 	{"retries around the scope", func(attempt step) step { return withRetries(inScope(attempt)) }, workers / 2},
 	{"retries inside the scope", func(attempt step) step { return inScope(withRetries(attempt)) }, workers},
 }
 
 // request ends its first attempt with ending. After errRetry, it commits.
-func (n *node) request(ctx context.Context, s shape, add increment, ending error) error {
+func (n *node) request(ctx context.Context, s shape, ending error) error {
 	return s.wrap(func(ctx context.Context) error {
-		err := n.attempt(ctx, add, ending)
+		err := n.attempt(ctx, ending)
 		if errors.Is(err, errRetry) {
 			ending = nil
 		}
@@ -147,10 +137,10 @@ func (n *node) request(ctx context.Context, s shape, add increment, ending error
 }
 
 // work commits one worker's share of the increments. Half of them need a retry, and further requests roll back.
-func (n *node) work(t *testing.T, s shape, add increment) {
+func (n *node) work(t *testing.T, s shape) {
 	for range increments / workers / 2 {
 		for _, ending := range []error{nil, errRetry, errRollback} {
-			if err := n.request(t.Context(), s, add, ending); err != nil && !errors.Is(err, errRollback) {
+			if err := n.request(t.Context(), s, ending); err != nil && !errors.Is(err, errRollback) {
 				t.Error(err)
 				return
 			}
@@ -158,7 +148,6 @@ func (n *node) work(t *testing.T, s shape, add increment) {
 	}
 }
 
-// Update is only exact while no transaction stalls for a second. These take a few milliseconds.
 func TestEveryIncrementCounts(t *testing.T) {
 	db, err := sql.Open("pgx", postgrestest.Start(t).URL())
 	harness.Check(t, err)
@@ -166,17 +155,12 @@ func TestEveryIncrementCounts(t *testing.T) {
 
 	for _, isolation := range []sql.IsolationLevel{sql.LevelReadCommitted, sql.LevelSerializable} {
 		for _, s := range shapes {
-			t.Run("Update/"+isolation.String()+"/"+s.name, func(t *testing.T) {
-				countIncrements(t, db, isolation, s, (*node).withUpdate)
-			})
+			t.Run(isolation.String()+"/"+s.name, func(t *testing.T) { countIncrements(t, db, isolation, s) })
 		}
-		t.Run("FOR UPDATE/"+isolation.String(), func(t *testing.T) {
-			countIncrements(t, db, isolation, shapes[1], (*node).withRowLock)
-		})
 	}
 }
 
-func countIncrements(t *testing.T, db *sql.DB, isolation sql.IsolationLevel, s shape, add increment) {
+func countIncrements(t *testing.T, db *sql.DB, isolation sql.IsolationLevel, s shape) {
 	db.SetMaxOpenConns(s.connections)
 	db.SetMaxIdleConns(s.connections)
 	_, err := db.Exec("DROP TABLE IF EXISTS counter; CREATE TABLE counter AS SELECT 0 AS value")
@@ -187,7 +171,7 @@ func countIncrements(t *testing.T, db *sql.DB, isolation sql.IsolationLevel, s s
 
 	var running sync.WaitGroup
 	for i := range workers {
-		running.Go(func() { nodes[i%len(nodes)].work(t, s, add) })
+		running.Go(func() { nodes[i%len(nodes)].work(t, s) })
 	}
 	running.Wait()
 
