@@ -32,9 +32,7 @@ type benchItem struct {
 
 func loadBenchItem[K any](context.Context, K) (*benchItem, error) { return &benchItem{"tea", 3}, nil }
 
-var benchConfig = nearcache.Config[*benchItem]{
-	Name: "items", Prefix: "bench:", TTL: time.Hour, Load: loadBenchItem[string],
-}
+var benchConfig = benchConfigOf[string]()
 
 type (
 	benchName string
@@ -71,17 +69,18 @@ func benchClient(b *testing.B) *nearcache.Client {
 }
 
 func benchCache(b *testing.B) (*nearcache.Client, *nearcache.Cache[*benchItem]) {
-	client := benchClient(b)
-	cache, err := nearcache.New(client, benchConfig)
-	testutil.Check(b, err)
-	return client, cache
+	return benchKeyed[string](b)
 }
 
-func benchKeyed[K comparable](b *testing.B) (*nearcache.Client, *nearcache.Keyed[K, *benchItem]) {
-	client, cache := benchCache(b)
-	keyed, err := nearcache.NewKeyed[K](cache)
+func benchConfigOf[K comparable]() nearcache.ConfigOf[K, *benchItem] {
+	return nearcache.ConfigOf[K, *benchItem]{Name: "items", Prefix: "bench:", TTL: time.Hour, Load: loadBenchItem[K]}
+}
+
+func benchKeyed[K comparable](b *testing.B) (*nearcache.Client, *nearcache.CacheOf[K, *benchItem]) {
+	client := benchClient(b)
+	cache, err := nearcache.New(client, benchConfigOf[K]())
 	testutil.Check(b, err)
-	return client, keyed
+	return client, cache
 }
 
 // measureHits reads the keys until L1 holds them all, and then measures the reads. It fails after a miss.

@@ -14,7 +14,9 @@ import (
 
 // EventuallyCoherent polls the key on each node until all nodes return want in the same round. It ends the test if that
 // takes longer than within. Values are compared with reflect.DeepEqual.
-func EventuallyCoherent[V any](t testing.TB, within time.Duration, key string, want V, nodes ...Reader[V]) {
+func EventuallyCoherent[V any, K comparable](
+	t testing.TB, within time.Duration, key K, want V, nodes ...ReaderOf[K, V],
+) {
 	t.Helper()
 	if len(nodes) == 0 {
 		t.Fatalf("nearcachetest: EventuallyCoherent needs a node to read from")
@@ -41,7 +43,7 @@ func EventuallyCoherent[V any](t testing.TB, within time.Duration, key string, w
 				fmt.Fprintf(&b, "\n\tnode %d: %s", i, answer)
 			}
 			t.Fatalf("nearcachetest: timed out after %v waiting until %.100q is %s on every node; the last results were:%s",
-				within, key, describe(want, nil), &b)
+				within, fmt.Sprint(key), describe(want, nil), &b)
 		}
 	}
 }

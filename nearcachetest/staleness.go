@@ -21,15 +21,20 @@ import (
 // A missing item, or a value that did not come from Write, counts as older than the first write. Other failed reads are
 // ignored. The test also fails if a node never answers or no value is ever overwritten, because the assertion has then
 // checked nothing.
-func AssertNotStalerThan[V any](t testing.TB, bound time.Duration, key string, nodes ...Reader[V]) *Staleness[V] {
+func AssertNotStalerThan[V any, K comparable](
+	t testing.TB, bound time.Duration, key K, nodes ...ReaderOf[K, V],
+) *Staleness[V] {
 	t.Helper()
 	if len(nodes) == 0 {
 		t.Fatalf("nearcachetest: AssertNotStalerThan needs a node to read from")
 	}
-	s := &Staleness[V]{t: t, bound: bound, key: key, nodes: make([]watched, len(nodes)), progress: make(chan struct{})}
+	s := &Staleness[V]{
+		t: t, bound: bound, key: fmt.Sprint(key), nodes: make([]watched, len(nodes)), progress: make(chan struct{}),
+	}
 	s.ctx, s.cancel = context.WithCancel(context.WithoutCancel(t.Context()))
 	for i, node := range nodes {
-		s.reading.Go(func() { s.read(i, node) })
+		get := func() (V, error) { return node.Get(s.ctx, key) }
+		s.reading.Go(func() { s.read(i, get) })
 	}
 	t.Cleanup(func() { s.Stop() })
 	return s
@@ -39,7 +44,7 @@ func AssertNotStalerThan[V any](t testing.TB, bound time.Duration, key string, n
 type Staleness[V any] struct {
 	t     testing.TB
 	bound time.Duration
-	key   string
+	key   string // for messages
 
 	ctx     context.Context // for the polling reads; Stop cancels it
 	cancel  context.CancelFunc
@@ -182,10 +187,10 @@ func (s *Staleness[V]) lastWrite() (at time.Time, ok bool) {
 }
 
 // read polls one node until the assertion stops.
-func (s *Staleness[V]) read(i int, node Reader[V]) {
+func (s *Staleness[V]) read(i int, get func() (V, error)) {
 	for {
 		began := time.Now()
-		value, err := node.Get(s.ctx, s.key)
+		value, err := get()
 		if s.ctx.Err() != nil {
 			return
 		}

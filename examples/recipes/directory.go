@@ -17,10 +17,10 @@ type MemberID struct {
 //
 // After a user has moved to another tenant, delete the old and the new key from Members, and the number from Tenants.
 type Directory[V any] struct {
-	Tenants *nearcache.Keyed[int64, string]
+	Tenants *nearcache.CacheOf[int64, string]
 
-	// Members is a Tagged cache. Its loader must query by both tenant and number.
-	Members *nearcache.Keyed[MemberID, V]
+	// The loader of Members must query by both tenant and number.
+	Members *nearcache.TaggedOf[MemberID, V]
 }
 
 // User returns the user with a number. InvalidateTag of the user's tenant covers this read too.

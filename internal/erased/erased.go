@@ -29,17 +29,6 @@ func Is[V any](v Value) bool {
 	return is
 }
 
-// OfMap returns a map with a copy of each value. The copies share one allocation.
-func OfMap[V any](items map[string]V) map[string]Value {
-	values := make(map[string]Value, len(items))
-	copies := make([]V, 0, len(items))
-	for key, value := range items {
-		copies = append(copies, value)
-		values[key] = Of(&copies[len(copies)-1])
-	}
-	return values
-}
-
 // Decoder converts the Decode function of a codec. It returns nil for nil.
 func Decoder[V any](decode func([]byte) (V, error)) func([]byte) (Value, error) {
 	if decode == nil {

@@ -28,14 +28,12 @@ func (u *uuid) UnmarshalText(text []byte) error {
 
 func keyOf[K comparable](t *testing.T, key K) string {
 	t.Helper()
-	keyed, err := nearcache.NewKeyed[K, string](nil)
-	check(t, err)
-	text, err := keyed.Key(key)
+	text, err := new(nearcache.CacheOf[K, string]).Key(key)
 	check(t, err)
 	return text
 }
 
-// goKeys reads the column as a K, and returns NewKeyed's spelling of it: alone, and as the field of a struct.
+// goKeys reads the column as a K, and returns the cache's spelling of it: alone, and as the field of a struct.
 func goKeys[K comparable](t *testing.T, pool *pgxpool.Pool) (alone, field string) {
 	key := value[K](t, pool, `SELECT c FROM typed`)
 	if at, ok := any(&key).(*time.Time); ok {
@@ -57,7 +55,7 @@ func arrayKeys(t *testing.T, pool *pgxpool.Pool) (alone, field string) {
 }
 
 // The triggers announce both Go's and SQL's spelling of a key, and the pattern of TRUNCATE matches all that they announce.
-func TestKeysMatchNewKeyed(t *testing.T) {
+func TestKeysMatchTypedKeys(t *testing.T) {
 	pool := database(t)
 	run(t, pool, `CREATE TABLE parent (); CREATE TYPE mood AS ENUM ('so:so'); CREATE DOMAIN moment AS timestamptz; CREATE DOMAIN deadline AS moment`)
 	run(t, pool, `CREATE DOMAIN digest AS bytea`)

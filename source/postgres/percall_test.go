@@ -9,11 +9,12 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 )
 
 // A perCallCache is a Cache or a Tagged.
 type perCallCache interface {
-	nearcache.Items[string]
+	cachetest.Items[string]
 	GetFunc(
 		context.Context, string, func(context.Context, string) (string, error), ...nearcache.ReadOption,
 	) (string, error)

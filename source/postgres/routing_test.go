@@ -18,6 +18,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	internal "github.com/go-nearcache/nearcache/internal/relay"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/source"
 	"github.com/go-nearcache/nearcache/source/postgres"
@@ -61,7 +62,7 @@ func (w world) users() nearcache.Config[string] {
 		}}
 }
 
-func (w world) reads(users nearcache.Items[string], want string) {
+func (w world) reads(users cachetest.Items[string], want string) {
 	w.Helper()
 	eventually(w, "a read of "+want, func() bool {
 		name, err := users.Get(w.Context(), "1")
@@ -164,9 +165,9 @@ func TestUnclaimedChangeWaitsForItsCache(t *testing.T) {
 
 // Another service's relay takes every row. The cache's own relay starts afterwards.
 func TestEveryKindOfCacheIsReached(t *testing.T) {
-	type opener func(world) (*nearcache.Client, nearcache.Items[string], error)
+	type opener func(world) (*nearcache.Client, cachetest.Items[string], error)
 	plain := func(change func(*nearcache.Config[string])) opener {
-		return func(w world) (*nearcache.Client, nearcache.Items[string], error) {
+		return func(w world) (*nearcache.Client, cachetest.Items[string], error) {
 			client, config := w.client("user:"), w.users()
 			change(&config)
 			cache, err := nearcache.New(client, config)
@@ -179,12 +180,12 @@ func TestEveryKindOfCacheIsReached(t *testing.T) {
 	}{
 		"SourceLag": {plain(func(c *nearcache.Config[string]) { c.SourceLag = time.Minute }), l2.ReservedPrefix + "lag"},
 		"FailSafe":  {plain(func(c *nearcache.Config[string]) { c.FailSafe.MaxAge = time.Hour }), l2.GoneSuffix},
-		"Tagged": {open: func(w world) (*nearcache.Client, nearcache.Items[string], error) {
+		"Tagged": {open: func(w world) (*nearcache.Client, cachetest.Items[string], error) {
 			client := w.client("user:")
 			cache, err := nearcache.NewTagged(client, w.users(), func(string) []string { return []string{"all"} })
 			return client, cache, err
 		}},
-		"Bus": {open: func(w world) (*nearcache.Client, nearcache.Items[string], error) {
+		"Bus": {open: func(w world) (*nearcache.Client, cachetest.Items[string], error) {
 			client := w.open(nearcache.Options{Bus: newBus(w)})
 			cache, err := nearcache.New(client, w.users())
 			return client, cache, err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -88,12 +89,10 @@ func withoutLoadPerCall(w *world) call {
 	return sessions(w, c, hotKeys)
 }
 
-// keyedTags reads a Tagged through a Keyed. Each of the two wraps the reader's loader.
+// keyedTags reads a tagged cache with typed keys. The keys and the tags each wrap the reader's loader.
 func keyedTags(w *world) call {
 	items := w.configure("items", config{LoadPerCall: true, TTL: time.Second, DetachedRefresh: true, RefreshAhead: 0.8})
-	tagged, err := nearcache.NewTagged(w.newNode(onRedis), items, groupOf)
-	Check(w.t, err)
-	c, err := nearcache.NewKeyed[string](tagged)
+	c, tagged, err := cachetest.NewTagged[cachetest.Name](w.newNode(onRedis), items, groupOf)
 	Check(w.t, err)
 	return func(ctx context.Context, i int) error {
 		s := &session{world: w}

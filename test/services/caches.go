@@ -8,7 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgtype"
+
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
@@ -57,7 +60,7 @@ func choose(seed int) (framework, features) {
 
 // A store is a cache or its uncached stand-in.
 type store[V any] interface {
-	nearcache.Items[V]
+	cachetest.Items[V]
 	GetFunc(context.Context, string, func(context.Context, string) (V, error), ...nearcache.ReadOption) (V, error)
 	GetManyFunc(
 		context.Context, []string, func(context.Context, []string) (map[string]V, error), ...nearcache.ReadOption,
@@ -121,9 +124,14 @@ func newStore[V any](t *testing.T, n node, config nearcache.Config[V]) store[V] 
 	}
 	var cache store[V]
 	var err error
-	if tagged {
+	switch byUUID := config.Name == "devices"; {
+	case byUUID && tagged:
+		cache, _, err = cachetest.NewTagged[pgtype.UUID](n.client, config, tenantTag)
+	case byUUID:
+		cache, err = cachetest.New[pgtype.UUID](n.client, config)
+	case tagged:
 		cache, err = nearcache.NewTagged(n.client, config, tenantTag)
-	} else {
+	default:
 		cache, err = nearcache.New(n.client, config)
 	}
 	harness.Check(t, err)

@@ -117,7 +117,13 @@ func newService(t *testing.T, db *database, n node) *service {
 	})
 	s.devices = newStore(t, n, nearcache.Config[*structpb.Value]{
 		Name: "devices",
-		Load: nearcache.LoadKeyed(db.device),
+		Load: func(ctx context.Context, key string) (*structpb.Value, error) {
+			var id pgtype.UUID
+			if err := id.Scan(key); err != nil {
+				return nil, err
+			}
+			return db.device(ctx, id)
+		},
 		Codec: nearcache.Codec[*structpb.Value]{
 			Encode: func(v *structpb.Value) ([]byte, error) { return proto.Marshal(v) },
 			Decode: func(data []byte) (*structpb.Value, error) {
@@ -315,19 +321,11 @@ func (r request) deviceID() pgtype.UUID {
 }
 
 func (s *service) device(ctx context.Context, r request) (answers, error) {
-	devices, err := nearcache.NewKeyed[pgtype.UUID](s.devices)
-	if err != nil {
-		return nil, err
-	}
-	label, err := devices.Get(ctx, r.deviceID())
+	label, err := s.devices.Get(ctx, r.deviceID().String())
 	return answer("device", r.id, label.GetStringValue(), err)
 }
 
 func (s *service) labelDevice(ctx context.Context, r request) (answers, error) {
-	devices, err := nearcache.NewKeyed[pgtype.UUID](s.devices)
-	if err != nil {
-		return nil, err
-	}
-	err = s.db.exec(ctx, "UPDATE devices SET label = $1 WHERE id = $2", r.text(), r.deviceID())
-	return nil, errors.Join(err, devices.Delete(ctx, r.deviceID()))
+	err := s.db.exec(ctx, "UPDATE devices SET label = $1 WHERE id = $2", r.text(), r.deviceID())
+	return nil, errors.Join(err, s.devices.Delete(ctx, r.deviceID().String()))
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 )
 
 // This file has the rule of copies. A cache with a loader holds only copies, so what was written there is not old after
@@ -47,7 +48,7 @@ func (t *jobTable) load(_ context.Context, key string) (int64, error) {
 
 // A jobCache is a Cache or a Tagged.
 type jobCache[V any] interface {
-	nearcache.Items[V]
+	cachetest.Items[V]
 	GetFunc(context.Context, string, func(context.Context, string) (V, error), ...nearcache.ReadOption) (V, error)
 	SetMany(context.Context, map[string]V, ...nearcache.WriteOption) error
 	Update(context.Context, string, func(V, bool) (V, error), ...nearcache.WriteOption) (V, error)

@@ -16,6 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	"github.com/go-nearcache/nearcache/session"
 )
 
@@ -37,14 +38,16 @@ type node struct {
 	lateCaches atomic.Int64  // how many the node has made
 }
 
-// A cache is a Cache or a Tagged, possibly behind a Keyed.
+// A cache is a Cache or a Tagged, possibly with integer keys inside.
 type cache struct {
 	methods
-	tagged *nearcache.Tagged[value] // nil for a Cache
+	tagged interface { // nil for a Cache
+		InvalidateTag(context.Context, ...string) error
+	}
 }
 
 type methods interface {
-	nearcache.Items[value]
+	cachetest.Items[value]
 	GetItem(context.Context, string, ...nearcache.ReadOption) (nearcache.Item[value], error)
 	GetFunc(context.Context, string, loadFunc, ...nearcache.ReadOption) (value, error)
 	GetItemFunc(context.Context, string, loadFunc, ...nearcache.ReadOption) (nearcache.Item[value], error)
@@ -158,16 +161,18 @@ func (w *world) openCache(n *node, index int) (err error) {
 		config.Remove = w.storeRow
 	}
 	c := new(cache)
-	if w.tagged {
-		c.tagged, err = nearcache.NewTagged(n.client, config, func(key string) []string { return []string{tagOf(number(key))} })
-		c.methods = c.tagged
-	} else {
+	tags := func(key string) []string { return []string{tagOf(number(key))} }
+	switch {
+	case w.keyed && w.tagged:
+		c.methods, c.tagged, err = cachetest.NewTagged[int](n.client, config, tags)
+	case w.keyed:
+		c.methods, err = cachetest.New[int](n.client, config)
+	case w.tagged:
+		var tagged *nearcache.Tagged[value]
+		tagged, err = nearcache.NewTagged(n.client, config, tags)
+		c.methods, c.tagged = tagged, tagged
+	default:
 		c.methods, err = nearcache.New(n.client, config)
-	}
-	if err == nil && w.keyed {
-		view := keyed{methods: c.methods}
-		view.byNumber, err = nearcache.NewKeyed[int](c.methods)
-		c.methods = view
 	}
 	if err == nil {
 		n.caches[index].Store(c)
@@ -197,55 +202,4 @@ func number(key string) int {
 		panic("simulation: the library passed a key that no step uses: " + strconv.Quote(key))
 	}
 	return n
-}
-
-// keyed sends the calls that a Keyed has through it.
-type keyed struct {
-	methods
-	byNumber *nearcache.Keyed[int, value]
-}
-
-func (k keyed) Get(ctx context.Context, key string, options ...nearcache.ReadOption) (value, error) {
-	return k.byNumber.Get(ctx, number(key), options...)
-}
-
-func (k keyed) GetMany(ctx context.Context, keys []string, options ...nearcache.ReadOption) (map[string]value, error) {
-	found, err := k.byNumber.GetMany(ctx, lists.Map(keys, number), options...)
-	return convertKeys(found, strconv.Itoa), err
-}
-
-func (k keyed) GetFunc(ctx context.Context, key string, load loadFunc, options ...nearcache.ReadOption) (value, error) {
-	loadNumber := func(ctx context.Context, key int) (value, error) { return load(ctx, strconv.Itoa(key)) }
-	return k.byNumber.GetFunc(ctx, number(key), loadNumber, options...)
-}
-
-func (k keyed) GetManyFunc(
-	ctx context.Context, keys []string, load loadManyFunc, options ...nearcache.ReadOption,
-) (map[string]value, error) {
-	loadNumbers := func(ctx context.Context, keys []int) (map[int]value, error) {
-		loaded, err := load(ctx, lists.Map(keys, strconv.Itoa))
-		return convertKeys(loaded, number), err
-	}
-	found, err := k.byNumber.GetManyFunc(ctx, lists.Map(keys, number), loadNumbers, options...)
-	return convertKeys(found, strconv.Itoa), err
-}
-
-func convertKeys[From, To comparable](values map[From]value, convert func(From) To) map[To]value {
-	converted := make(map[To]value, len(values))
-	for key, v := range values {
-		converted[convert(key)] = v
-	}
-	return converted
-}
-
-func (k keyed) Set(ctx context.Context, key string, v value, options ...nearcache.WriteOption) error {
-	return k.byNumber.Set(ctx, number(key), v, options...)
-}
-
-func (k keyed) Delete(ctx context.Context, key string) error {
-	return k.byNumber.Delete(ctx, number(key))
-}
-
-func (k keyed) Invalidate(ctx context.Context, keys ...string) error {
-	return k.byNumber.Invalidate(ctx, lists.Map(keys, number)...)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 )
 
 // ttl outlasts every failover, so that no expiry removes an old value.
@@ -15,7 +16,7 @@ const ttl = 10 * time.Minute
 
 // A cache is a Cache or a Tagged.
 type cache interface {
-	nearcache.Items[string]
+	cachetest.Items[string]
 	GetManyFunc(
 		context.Context, []string, func(context.Context, []string) (map[string]string, error), ...nearcache.ReadOption,
 	) (map[string]string, error)

@@ -49,24 +49,17 @@ var (
 		Get:     "c.$T.Get(ctx, key)",
 		Delete:  "err = c.$T.Delete(r.Context(), key)",
 	}
-	// Keyed includes the Cache that it wraps.
 	Keyed = Library{
 		ID:      "keyed",
-		Name:    "nearcache.Keyed",
+		Name:    "nearcache.CacheOf",
 		Imports: []string{rueidis, root},
 		Connect: connect,
-		Type:    "*nearcache.Keyed[$TKey, $T]",
-		Make:    "c.$T, err = new$T(client)",
+		Type:    "*nearcache.CacheOf[$TKey, $T]",
+		Make: `c.$T, err = nearcache.New(client,
+		nearcache.ConfigOf[$TKey, $T]{Name: "$T", Prefix: "app:$T:", TTL: TTL, Load: load$TByKey})`,
 		Helpers: `type $TKey struct{ Host, $T string }
 
-func new$T(client *nearcache.Client) (*nearcache.Keyed[$TKey, $T], error) {
-	load := nearcache.LoadKeyed(func(ctx context.Context, key $TKey) ($T, error) { return Load$T(ctx, key.$T) })
-	cache, err := nearcache.New(client, nearcache.Config[$T]{Name: "$T", Prefix: "app:$T:", TTL: TTL, Load: load})
-	if err != nil {
-		return nil, err
-	}
-	return nearcache.NewKeyed[$TKey](cache)
-}`,
+func load$TByKey(ctx context.Context, key $TKey) ($T, error) { return Load$T(ctx, key.$T) }`,
 		Get:    `c.$T.Get(ctx, caches.$TKey{Host: r.Host, $T: key})`,
 		Delete: `err = c.$T.Delete(r.Context(), caches.$TKey{Host: r.Host, $T: key})`,
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -76,9 +77,9 @@ func TestMissingRowLeavesItsBatchAlone(t *testing.T) {
 		rows, err := NewTagged(t, Open(t, OptionsFor(StartMemory(t))), db.config()).GetMany(t.Context(), keys)
 		wantRows(t, rows, err, len(keys)-1)
 	})
-	RunVirtual(t, "LoadManyKeyed", func(t *testing.T) {
-		config := (&table{absence: errNoRows}).config()
-		config.LoadMany = nearcache.LoadManyKeyed(func(_ context.Context, ids []int) (map[int]string, error) {
+	RunVirtual(t, "typed keys", func(t *testing.T) {
+		config := cachetest.WithKeys[int]((&table{absence: errNoRows}).config())
+		config.LoadMany = func(_ context.Context, ids []int) (map[int]string, error) {
 			rows := make(map[int]string)
 			for _, id := range ids {
 				if rows[id] = strconv.Itoa(id); rows[id] == missingRow {
@@ -86,8 +87,9 @@ func TestMissingRowLeavesItsBatchAlone(t *testing.T) {
 				}
 			}
 			return rows, nil
-		})
-		rows, err := NewCache(t, Open(t, OptionsFor(StartMemory(t))), config).GetMany(t.Context(), keys)
+		}
+		cache := cachetest.ByText[int, string]{CacheOf: NewCache(t, Open(t, OptionsFor(StartMemory(t))), config)}
+		rows, err := cache.GetMany(t.Context(), keys)
 		wantRows(t, rows, err, len(keys)-1)
 	})
 	RunVirtual(t, "a refresh", func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/mirror"
 )
@@ -56,7 +57,7 @@ var stored = map[string]func(*fleet) access{
 	"derived from DoCache":   func(f *fleet) access { return f.derive(doCache(f), "derived") },
 }
 
-type items = nearcache.Items[string]
+type items = cachetest.Items[string]
 
 func (f *fleet) config() nearcache.Config[string] {
 	return nearcache.Config[string]{Load: f.source.Load}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/mirror"
 )
@@ -123,7 +124,7 @@ func TestClientThatKnowsNoPrefixLogsNoKey(t *testing.T) {
 
 // items are the methods of Cache and Tagged that take keys.
 type items interface {
-	nearcache.Items[string]
+	cachetest.Items[string]
 	GetItem(context.Context, string, ...nearcache.ReadOption) (nearcache.Item[string], error)
 	GetFunc(context.Context, string, func(context.Context, string) (string, error), ...nearcache.ReadOption) (string, error)
 	SetMany(context.Context, map[string]string, ...nearcache.WriteOption) error
@@ -151,10 +152,6 @@ func TestWrittenKeyWithItsPrefixIsLoggedOnce(t *testing.T) {
 		"Delete":     func(c items, key string) error { return c.Delete(ctx, key) },
 		"DeleteMany": func(c items, key string) error { return c.DeleteMany(ctx, []string{"1", key}) },
 		"Invalidate": func(c items, key string) error { return c.Invalidate(ctx, key) },
-		"Keyed": func(c items, key string) error {
-			keyed, err := nearcache.NewKeyed[string, string](c)
-			return errors.Join(err, keyed.Delete(ctx, key))
-		},
 	}
 	for _, kind := range []string{"Cache", "Tagged", "Cache without Redis", "Tagged without Redis"} {
 		for name, call := range calls {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -58,8 +59,7 @@ func wantStored[K comparable, V any](t *testing.T, s sample, config nearcache.Co
 	t.Helper()
 	_, client := s.start(t)
 	config.Load = noLoad[V]
-	cache, err := nearcache.NewKeyed[K](NewCache(t, client, config))
-	Check(t, err)
+	cache := NewCache(t, client, cachetest.WithKeys[K](config))
 	for key, want := range items {
 		if got, err := cache.Get(t.Context(), key); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%v is %#v, %v; want %#v", key, got, err, want)
@@ -113,13 +113,11 @@ func opensEmbeddingKey(t *testing.T, s sample) {
 // collided. No read may return that item. The migration is Clear.
 func clearsEmbeddingKeyText(t *testing.T, s sample) {
 	server, client := s.start(t)
-	cache := StringCache(t, client, Always("loaded"))
-	keyed, err := nearcache.NewKeyed[Embedding](cache)
-	Check(t, err)
-	if got, err := keyed.Get(t.Context(), embedding); err != nil || got != "loaded" {
+	cache := NewCache(t, client, cachetest.WithKeys[Embedding](textConfig{Codec: nearcache.String(), Load: Always("loaded")}))
+	if got, err := cache.Get(t.Context(), embedding); err != nil || got != "loaded" {
 		t.Errorf("got %q, %v; want a load", got, err)
 	}
-	_, err = cache.Clear(t.Context(), nearcache.BulkOptions{})
+	_, err := cache.Clear(t.Context(), nearcache.BulkOptions{})
 	Check(t, err)
 	if _, ok := Stored(t, server, s.commands[0][1]); ok {
 		t.Error("Clear has left the item")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/embedded"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -24,11 +25,11 @@ func TestStoreBesideABusAppliesOtherNodesWrites(t *testing.T) {
 		"no store":      func(*testing.T) rueidis.ClientOption { return rueidis.ClientOption{} },
 		"Redis":         func(t *testing.T) rueidis.ClientOption { return OptionsFor(StartMemory(t)).Redis },
 	} {
-		for name, open := range map[string]func(*testing.T, *nearcache.Client, nearcache.Config[string]) nearcache.Items[string]{
-			"Cache": func(t *testing.T, c *nearcache.Client, config nearcache.Config[string]) nearcache.Items[string] {
+		for name, open := range map[string]func(*testing.T, *nearcache.Client, nearcache.Config[string]) cachetest.Items[string]{
+			"Cache": func(t *testing.T, c *nearcache.Client, config nearcache.Config[string]) cachetest.Items[string] {
 				return NewCache(t, c, config)
 			},
-			"Tagged": func(t *testing.T, c *nearcache.Client, config nearcache.Config[string]) nearcache.Items[string] {
+			"Tagged": func(t *testing.T, c *nearcache.Client, config nearcache.Config[string]) cachetest.Items[string] {
 				return NewTagged(t, c, config)
 			},
 		} {
@@ -39,13 +40,13 @@ func TestStoreBesideABusAppliesOtherNodesWrites(t *testing.T) {
 				own := open(t, node.Client, config)
 				other := open(t, f.open(t, onRedis(redis(t))).Client, config)
 				value := "v"
-				reads := func(cache nearcache.Items[string], options ...nearcache.ReadOption) {
+				reads := func(cache cachetest.Items[string], options ...nearcache.ReadOption) {
 					t.Helper()
 					if got, err := cache.Get(t.Context(), "7/k", options...); got != value || err != nil {
 						t.Fatalf("Get returned %q, %v; want %q", got, err, value)
 					}
 				}
-				write := func(cache nearcache.Items[string]) {
+				write := func(cache cachetest.Items[string]) {
 					value += "+"
 					source.Set("7/k", value)
 					Check(t, cache.Delete(t.Context(), "7/k"))

@@ -9,12 +9,13 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
 // A funcCache is a Cache or a Tagged.
 type funcCache interface {
-	nearcache.Items[string]
+	cachetest.Items[string]
 	GetFunc(context.Context, string, func(context.Context, string) (string, error), ...nearcache.ReadOption) (string, error)
 	SetMany(context.Context, map[string]string, ...nearcache.WriteOption) error
 	Update(context.Context, string, func(string, bool) (string, error), ...nearcache.WriteOption) (string, error)

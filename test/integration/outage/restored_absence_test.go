@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -23,7 +24,7 @@ func (s *crashSite) loadNothing(context.Context, string) (string, error) {
 	return "", nearcache.ErrNotFound
 }
 
-func wantNone(t *testing.T, cache nearcache.Items[string], keys []string, options ...nearcache.ReadOption) {
+func wantNone(t *testing.T, cache cachetest.Items[string], keys []string, options ...nearcache.ReadOption) {
 	t.Helper()
 	if found, err := cache.GetMany(t.Context(), keys, options...); len(found) > 0 || err != nil {
 		t.Fatalf("got %v, %v", found, err)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -72,7 +73,7 @@ func busWithoutRedis(t *testing.T, options *nearcache.Options) {
 type busyNode struct {
 	shape     busyShape
 	keys      []string
-	items     nearcache.Items[string]
+	items     cachetest.Items[string]
 	outer     *nearcache.Cache[string] // its loader reads items
 	outerKeys atomic.Int64
 	commands  atomic.Int64

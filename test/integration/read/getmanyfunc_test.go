@@ -17,6 +17,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -25,9 +26,9 @@ type (
 	batchLoader = func(context.Context, []string) (map[string]string, error)
 )
 
-// A funcCache is a Cache, a Tagged or a Keyed of strings.
+// A funcCache is a cache of strings of any kind.
 type funcCache interface {
-	nearcache.Items[string]
+	cachetest.Items[string]
 	GetItem(context.Context, string, ...nearcache.ReadOption) (nearcache.Item[string], error)
 	GetFunc(context.Context, string, keyLoader, ...nearcache.ReadOption) (string, error)
 	GetManyFunc(context.Context, []string, batchLoader, ...nearcache.ReadOption) (map[string]string, error)
@@ -46,11 +47,7 @@ var funcCaches = map[string]openFuncCache{
 		return NewTagged(t, client, config)
 	},
 	"Keyed": func(t *testing.T, client *nearcache.Client, config nearcache.Config[string]) funcCache {
-		return keyedOn[string](t, NewCache(t, client, config))
-	},
-	"Keyed on a wrapper": func(t *testing.T, client *nearcache.Client, config nearcache.Config[string]) funcCache {
-		type wrapper struct{ *nearcache.Cache[string] }
-		return keyedOn[string](t, wrapper{NewCache(t, client, config)})
+		return NewTyped(t, client, config)
 	},
 }
 
@@ -359,7 +356,7 @@ func TestGetManyFuncAnswersWhileRedisIsDown(t *testing.T) {
 
 // This test is not parallel, because AllocsPerRun counts the allocations of all goroutines.
 func TestHitsWithALoaderAllocateNoMoreThanWithout(t *testing.T) {
-	for _, kind := range []string{"Cache", "Tagged", "Keyed"} {
+	for _, kind := range []string{"Cache", "Tagged"} {
 		t.Run(kind, func(t *testing.T) {
 			VirtualAlone(t, func(t *testing.T) {
 				ctx, keys, load := t.Context(), Numbered("k", 4), rowsOf("row")

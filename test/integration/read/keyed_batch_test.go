@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -24,29 +25,26 @@ func (c *caseless) UnmarshalText(text []byte) error {
 
 func TestKeyedGetManyGivesEachKeyItsItem(t *testing.T) {
 	errBroken := errors.New("broken")
-	config := nearcache.Config[string]{
-		Load: func(_ context.Context, key string) (string, error) {
+	config := nearcache.ConfigOf[caseless, string]{
+		Load: func(_ context.Context, key caseless) (string, error) {
 			switch key {
 			case "absent":
 				return "", nearcache.ErrNotFound
 			case "broken":
 				return "", errBroken
 			}
-			return key, nil
+			return string(key), nil
 		},
 		Clone: func(value string) string { return "copy of " + value },
 	}
-	type wrapper struct{ *nearcache.Cache[string] }
-	for name, open := range map[string]func(*testing.T, *nearcache.Client) nearcache.Items[string]{
-		"Cache":  func(t *testing.T, c *nearcache.Client) nearcache.Items[string] { return NewCache(t, c, config) },
-		"Tagged": func(t *testing.T, c *nearcache.Client) nearcache.Items[string] { return NewTagged(t, c, config) },
-		"wrapper": func(t *testing.T, c *nearcache.Client) nearcache.Items[string] {
-			return wrapper{NewCache(t, c, config)}
-		},
+	type cache = *nearcache.CacheOf[caseless, string]
+	for name, open := range map[string]func(*testing.T, *nearcache.Client) cache{
+		"Cache":  func(t *testing.T, c *nearcache.Client) cache { return NewCache(t, c, config) },
+		"Tagged": func(t *testing.T, c *nearcache.Client) cache { return NewTagged(t, c, config).CacheOf },
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			ctx, client := t.Context(), Open(t, OptionsFor(StartMemory(t)))
-			items := keyedOn[caseless](t, open(t, client))
+			items := open(t, client)
 			Check(t, items.Warm(ctx, slices.Values([]caseless{"hit", "other"}), nearcache.BulkOptions{}))
 
 			keys := []caseless{"absent", "miss", "hit", "broken", "MISS", "HIT", "other", "hit", "miss", "last"}
@@ -76,7 +74,7 @@ func TestKeyedGetManyClonesARepeatedKeyOnce(t *testing.T) {
 			return value
 		}}
 		client := Open(t, OptionsFor(StartMemory(t)))
-		items := keyedOn[int](t, NewCache(t, client, config))
+		items := NewCache(t, client, cachetest.WithKeys[int](config))
 		for _, from := range []string{"the loader", "Redis", "L1"} {
 			clones = 0
 			got, err := items.GetMany(t.Context(), slices.Repeat([]int{1, 2}, 10))
@@ -86,19 +84,4 @@ func TestKeyedGetManyClonesARepeatedKeyOnce(t *testing.T) {
 			Fence(t, client)
 		}
 	})
-}
-
-// A stub replaces one method of a Cache.
-type stub struct{ *nearcache.Cache[string] }
-
-func (*stub) GetMany(context.Context, []string, ...nearcache.ReadOption) (map[string]string, error) {
-	return map[string]string{"1": "stub"}, nil
-}
-
-func TestKeyedCallsTheGetManyOfAWrapper(t *testing.T) {
-	t.Parallel()
-	got, err := keyedOn[int](t, new(stub)).GetMany(t.Context(), []int{1, 2})
-	if !maps.Equal(got, map[int]string{1: "stub"}) || err != nil {
-		t.Errorf("got %v, %v", got, err)
-	}
 }

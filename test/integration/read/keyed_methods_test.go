@@ -4,48 +4,26 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-func TestKeyedAndTaggedHaveEveryMethodOfCache(t *testing.T) {
-	t.Parallel()
-	cache := reflect.ValueOf(new(nearcache.Cache[int]))
-	for _, other := range []any{new(nearcache.Keyed[string, int]), new(nearcache.Tagged[int])} {
-		for method, want := range cache.Methods() {
-			if got := reflect.ValueOf(other).MethodByName(method.Name); !got.IsValid() || got.Type() != want.Type() {
-				t.Errorf("%T lacks the method %s %v", other, method.Name, want.Type())
-			}
-		}
-	}
-}
-
-func keyedOn[K comparable](t *testing.T, cache nearcache.Items[string]) *nearcache.Keyed[K, string] {
-	t.Helper()
-	keyed, err := nearcache.NewKeyed[K](cache)
-	Check(t, err)
-	return keyed
-}
-
-func TestKeyedPassesEachCallToItsCache(t *testing.T) {
-	type wrapper struct{ *nearcache.Cache[string] }
-	for name, open := range map[string]func(*testing.T, *nearcache.Client) nearcache.Items[string]{
-		"Cache": func(t *testing.T, c *nearcache.Client) nearcache.Items[string] { return StringCache(t, c, nil) },
-		"wrapper": func(t *testing.T, c *nearcache.Client) nearcache.Items[string] {
-			return wrapper{StringCache(t, c, nil)}
-		},
-		"Tagged": func(t *testing.T, c *nearcache.Client) nearcache.Items[string] {
-			return NewTagged(t, c, nearcache.Config[string]{Name: "test"})
-		},
+func TestEachCallTakesTypedKeys(t *testing.T) {
+	type cache = *nearcache.CacheOf[orderID, string]
+	config := nearcache.ConfigOf[orderID, string]{Name: "test"}
+	for name, open := range map[string]func(*testing.T, *nearcache.Client) cache{
+		"Cache":  func(t *testing.T, c *nearcache.Client) cache { return NewCache(t, c, config) },
+		"Tagged": func(t *testing.T, c *nearcache.Client) cache { return NewTagged(t, c, config).CacheOf },
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			ctx, client := t.Context(), Open(t, OptionsFor(StartMemory(t)))
-			orders := keyedOn[orderID](t, open(t, client))
+			orders := open(t, client)
 			a, b, c := orderID{"a:b", 1}, orderID{"a:b", 2}, orderID{"a:b", 3}
 			want := func(what string, got, expected any) {
 				t.Helper()
@@ -111,12 +89,18 @@ func (p *positive) UnmarshalText(text []byte) error {
 	return err
 }
 
-// errorsBeyondItems calls each method that takes a key and that Items lacks. It returns their errors by name.
-func errorsBeyondItems(ctx context.Context, keyed *nearcache.Keyed[positive, string], key positive) map[string]error {
+// errorsOfEachCall calls each method that takes a key. It returns their errors by name.
+func errorsOfEachCall(ctx context.Context, keyed *nearcache.CacheOf[positive, string], key positive) map[string]error {
 	load := func(context.Context, positive) (string, error) { return "v", nil }
 	loadMany := func(context.Context, []positive) (map[positive]string, error) { return nil, nil }
 	errorOf := func(_ any, err error) error { return err }
 	return map[string]error{
+		"Key":         errorOf(keyed.Key(key)),
+		"Get":         errorOf(keyed.Get(ctx, key)),
+		"GetMany":     errorOf(keyed.GetMany(ctx, []positive{key})),
+		"Set":         keyed.Set(ctx, key, "v"),
+		"Delete":      keyed.Delete(ctx, key),
+		"Invalidate":  keyed.Invalidate(ctx, key),
 		"GetFunc":     errorOf(keyed.GetFunc(ctx, key, load)),
 		"GetItem":     errorOf(keyed.GetItem(ctx, key)),
 		"GetItemFunc": errorOf(keyed.GetItemFunc(ctx, key, load)),
@@ -133,8 +117,8 @@ func errorsBeyondItems(ctx context.Context, keyed *nearcache.Keyed[positive, str
 func TestKeyedRefusesAKeyThatItCannotEncode(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		server := StartMemory(t)
-		keyed := keyedOn[positive](t, StringCache(t, Open(t, OptionsFor(server)), Always("v")))
-		for method, err := range errorsBeyondItems(t.Context(), keyed, -1) {
+		keyed := NewCache(t, Open(t, OptionsFor(server)), cachetest.WithKeys[positive](nearcache.Config[string]{Load: Always("v")}))
+		for method, err := range errorsOfEachCall(t.Context(), keyed, -1) {
 			if !errors.Is(err, nearcache.ErrInvalidKey) {
 				t.Errorf("%s: %v", method, err)
 			}
@@ -148,50 +132,42 @@ func TestKeyedRefusesAKeyThatItCannotEncode(t *testing.T) {
 	})
 }
 
-func TestKeyedOnAnImplementationOfOnlyItems(t *testing.T) {
+func TestEachFunctionOfAConfigGetsTheTypedKey(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
-		type onlyItems struct{ nearcache.Items[string] }
-		ctx := t.Context()
-		keyed := keyedOn[positive](t, onlyItems{StringCache(t, Open(t, OptionsFor(StartMemory(t))), Always("v"))})
-		if value, err := keyed.Get(ctx, 1); value != "v" || err != nil {
-			t.Errorf("Get: %q, %v", value, err)
-		}
-		if keyed.Name() != "" || keyed.Bypass() != 0 {
-			t.Errorf("the name is %q, and the bypass %v", keyed.Name(), keyed.Bypass())
-		}
-		panicOf := func(call func()) (err error) {
-			defer func() { err, _ = recover().(error) }()
-			call()
-			return nil
-		}
-		failures := errorsBeyondItems(ctx, keyed, 1)
-		_, failures["Clear"] = keyed.Clear(ctx, nearcache.BulkOptions{})
-		failures["Close"] = keyed.Close(ctx)
-		failures["Events"] = panicOf(func() { keyed.Events(ctx, 1) })
-		failures["SetBypass"] = panicOf(func() { keyed.SetBypass(nearcache.BypassL1) })
-		for method, err := range failures {
-			if !errors.Is(err, errors.ErrUnsupported) {
-				t.Fatalf("%s: %v", method, err)
+		ctx, key, got := t.Context(), orderID{"a:b%", 1}, new(sync.Map)
+		orders := NewCache(t, Open(t, OptionsFor(StartMemory(t))), nearcache.ConfigOf[orderID, string]{
+			Entry: func(id orderID, _ string) nearcache.EntryOptions {
+				got.Store("Entry", id)
+				return nearcache.EntryOptions{}
+			},
+			Store:  func(_ context.Context, id orderID, _ string) error { got.Store("Store", id); return nil },
+			Remove: func(_ context.Context, id orderID) error { got.Store("Remove", id); return nil },
+		})
+		Check(t, orders.Set(ctx, key, "v"))
+		Check(t, orders.Delete(ctx, key))
+		for _, function := range []string{"Entry", "Store", "Remove"} {
+			if id, _ := got.Load(function); id != key {
+				t.Errorf("%s got %v, want %v", function, id, key)
 			}
-			Mentions(t, err, "onlyItems", "a type that embeds one")
 		}
 	})
 }
 
-// A withoutGetManyFunc has every other method of Cache, as a wrapper from before that method has.
-type withoutGetManyFunc struct {
-	*nearcache.Cache[string]
-	GetManyFunc struct{} // hides the method
-}
-
-func TestKeyedOnAWrapperWithoutGetManyFunc(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		cache := StringCache(t, Open(t, OptionsFor(StartMemory(t))), Always("v"))
-		keyed := keyedOn[positive](t, withoutGetManyFunc{Cache: cache})
-		for method, err := range errorsBeyondItems(t.Context(), keyed, 1) {
-			if isRefused := errors.Is(err, errors.ErrUnsupported); isRefused != (method == "GetManyFunc") {
-				t.Errorf("%s: %v", method, err)
-			}
+// This test is not parallel, because AllocsPerRun counts the allocations of all goroutines.
+func TestTypedHitsWithALoaderAllocateNoMoreThanWithout(t *testing.T) {
+	VirtualAlone(t, func(t *testing.T) {
+		ctx, keys := t.Context(), []int{1, 2}
+		load := func(context.Context, []int) (map[int]string, error) { return map[int]string{1: "a", 2: "b"}, nil }
+		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), nearcache.ConfigOf[int, string]{LoadPerCall: true})
+		for range 3 {
+			_, err := cache.GetManyFunc(ctx, keys, load)
+			Check(t, err)
+			time.Sleep(time.Second)
+		}
+		with := testing.AllocsPerRun(100, func() { _, _ = cache.GetManyFunc(ctx, keys, load) })
+		without := testing.AllocsPerRun(100, func() { _, _ = cache.GetMany(ctx, keys) })
+		if with > without {
+			t.Errorf("GetManyFunc allocates %v times, and GetMany %v times", with, without)
 		}
 	})
 }

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"strings"
 	"testing"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
 type orderID struct {
@@ -52,9 +52,7 @@ func TestTextsOfKeys(t *testing.T) {
 
 func wantText[K comparable](t *testing.T, key K, want string) {
 	t.Helper()
-	keyed, err := nearcache.NewKeyed[K](nearcache.Items[string](nil))
-	Check(t, err)
-	got, err := keyed.Key(key)
+	got, err := new(nearcache.CacheOf[K, string]).Key(key)
 	if got != want || err != nil {
 		t.Errorf("%#v is written %q, %v, want %q", key, got, err, want)
 	}
@@ -89,7 +87,10 @@ func TestTypesThatCannotBeKeys(t *testing.T) {
 
 func wantNoKey[K comparable](t *testing.T, words ...string) {
 	t.Helper()
-	_, err := nearcache.NewKeyed[K](nearcache.Items[string](nil))
+	client, config := nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{}), nearcache.ConfigOf[K, int]{Prefix: Prefix}
+	_, err := nearcache.New(client, config)
+	Mentions(t, err, words...)
+	_, err = nearcache.NewTagged(client, config, func(K) []string { return nil })
 	Mentions(t, err, words...)
 	_, err = nearcache.ParseKey[K]("1")
 	Mentions(t, err, words...)
@@ -100,10 +101,10 @@ func TestKeyed(t *testing.T) {
 	server := redistest.Start(t, redistest.Config{})
 	client := Open(t, OptionsFor(server))
 	ctx := Bounded(t)
-	cache := NewCache(t, client, nearcache.Config[string]{
+	orders := NewCache(t, client, nearcache.ConfigOf[orderID, string]{
 		Codec: nearcache.String(),
-		Load:  nearcache.LoadKeyed(func(_ context.Context, id orderID) (string, error) { return fmt.Sprint("one ", id), nil }),
-		LoadMany: nearcache.LoadManyKeyed(func(_ context.Context, ids []orderID) (map[orderID]string, error) {
+		Load:  func(_ context.Context, id orderID) (string, error) { return fmt.Sprint("one ", id), nil },
+		LoadMany: func(_ context.Context, ids []orderID) (map[orderID]string, error) {
 			found := make(map[orderID]string)
 			for _, id := range ids {
 				if id.Number > 0 {
@@ -111,10 +112,8 @@ func TestKeyed(t *testing.T) {
 				}
 			}
 			return found, nil
-		}),
+		},
 	})
-	orders, err := nearcache.NewKeyed[orderID](cache)
-	Check(t, err)
 	value, err := orders.Get(ctx, orderID{"a:b", 1})
 	if value != "one {a:b 1}" || err != nil {
 		t.Errorf("Get: %q, %v", value, err)
@@ -135,14 +134,19 @@ func TestKeyed(t *testing.T) {
 			t.Errorf("Redis still holds %q under %q", value, text)
 		}
 	}
-	// Whoever uses the texts by hand hears of a wrong one, by its key, and gets the others.
-	some, err := cache.GetMany(ctx, []string{"wrong", "a:5"})
-	if !errors.Is(err, nearcache.ErrInvalidKey) || !strings.Contains(err.Error(), "wrong") || some["a:5"] != "many {a 5}" {
-		t.Errorf("a wrong text among others: %v, %v", some, err)
-	}
-	if _, err := cache.Get(ctx, "wrong"); !errors.Is(err, nearcache.ErrInvalidKey) {
-		t.Errorf("a wrong text: %v", err)
-	}
+}
+
+// An earlier release of the program may have had other keys under the same prefix.
+func TestTextThatIsNoKeyReachesNoFunction(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		client := Open(t, OptionsFor(StartMemory(t)))
+		_, err := nearcache.NewTagged(client, nearcache.ConfigOf[orderID, int]{Prefix: Prefix}, func(id orderID) []string {
+			t.Errorf("the tags function got %v", id)
+			return nil
+		})
+		Check(t, err)
+		Check(t, client.Invalidate(t.Context(), Prefix+"42", Prefix+"acme:042"))
+	})
 }
 
 // Tags are made of a typed key, too.
@@ -153,21 +157,16 @@ func TestKeyedTagged(t *testing.T) {
 	t.Cleanup(func() { Check(t, bus.Close(context.Background())) })
 	client := Open(t, nearcache.Options{Bus: bus})
 	loads := 0
-	tagged, err := nearcache.NewTagged(client, nearcache.Config[int]{
+	orders, err := nearcache.NewTagged(client, nearcache.ConfigOf[orderID, int]{
 		Name: "orders", Prefix: "order:",
-		Load: nearcache.LoadKeyed(func(context.Context, orderID) (int, error) { loads++; return loads, nil }),
-	}, func(key string) []string {
-		id, _ := nearcache.ParseKey[orderID](key)
-		return []string{"tenant:" + id.Tenant}
-	})
-	Check(t, err)
-	orders, err := nearcache.NewKeyed[orderID](tagged)
+		Load: func(context.Context, orderID) (int, error) { loads++; return loads, nil },
+	}, func(id orderID) []string { return []string{"tenant:" + id.Tenant} })
 	Check(t, err)
 	ctx := Bounded(t)
 	for i, want := range []int{1, 2} {
 		if got, err := orders.Get(ctx, orderID{"acme", 1}); got != want || err != nil {
 			t.Errorf("read %d: %d, %v, want %d", i, got, err, want)
 		}
-		Check(t, tagged.InvalidateTag(ctx, "tenant:acme"))
+		Check(t, orders.InvalidateTag(ctx, "tenant:acme"))
 	}
 }

@@ -32,10 +32,10 @@ func (s *limitingSource) load(ctx context.Context, key string) (string, error) {
 	return key, nil
 }
 
-func wantRemoteTTL(t *testing.T, cache *nearcache.Cache[string], key string, want time.Duration) {
+func wantRemoteTTL[K comparable](t *testing.T, cache *nearcache.CacheOf[K, string], key K, want time.Duration) {
 	t.Helper()
 	if got := max(cache.Explain(t.Context(), key).Remote.TTL, 0); got.Round(time.Second) != want {
-		t.Errorf("%s has a TTL of %v, want %v", key, got, want)
+		t.Errorf("%v has a TTL of %v, want %v", key, got, want)
 	}
 }
 
@@ -121,17 +121,17 @@ func TestRefreshThatMayNotStoreDeletesTheOldValue(t *testing.T) {
 
 func TestLimitTTLBelongsToOneTypedKeyOfABatch(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
-		cache := NewCache(t, Open(t, OptionsFor(StartRedis(t))), nearcache.Config[string]{
+		cache := NewCache(t, Open(t, OptionsFor(StartRedis(t))), nearcache.ConfigOf[uint8, string]{
 			TTL: time.Minute,
-			LoadMany: nearcache.LoadManyKeyed(func(ctx context.Context, _ []uint8) (map[uint8]string, error) {
+			LoadMany: func(ctx context.Context, _ []uint8) (map[uint8]string, error) {
 				nearcache.LimitTTL(ctx, uint8(1), 5*time.Second)
 				return map[uint8]string{1: "a", 2: "b"}, nil
-			}),
+			},
 		})
-		_, err := cache.GetMany(t.Context(), []string{"1", "2"})
+		_, err := cache.GetMany(t.Context(), []uint8{1, 2})
 		Check(t, err)
-		wantRemoteTTL(t, cache, "1", 5*time.Second)
-		wantRemoteTTL(t, cache, "2", time.Minute)
+		wantRemoteTTL(t, cache, 1, 5*time.Second)
+		wantRemoteTTL(t, cache, 2, time.Minute)
 	})
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/derived"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/mirror"
 	"github.com/go-nearcache/nearcache/session"
@@ -95,7 +96,7 @@ func slowSource[K any](t *testing.T) func(context.Context, K) ([]byte, error) {
 	}
 }
 
-// itemCache has the methods that Cache, Keyed and Tagged share.
+// itemCache has the methods that all caches share.
 type itemCache[K comparable] interface {
 	Get(context.Context, K, ...nearcache.ReadOption) ([]byte, error)
 	GetItem(context.Context, K, ...nearcache.ReadOption) (nearcache.Item[[]byte], error)
@@ -171,8 +172,7 @@ func writeThroughCalls(t *testing.T, client *nearcache.Client) callTable {
 type namedKey string
 
 func keyedCalls(t *testing.T, client *nearcache.Client) callTable {
-	keyed, err := nearcache.NewKeyed[namedKey](NewCache(t, client, bytesConfig(t)))
-	Check(t, err)
+	keyed := NewCache(t, client, cachetest.WithKeys[namedKey](bytesConfig(t)))
 	return itemCalls(t, keyed, func(key string) namedKey { return namedKey(key) })
 }
 

@@ -77,9 +77,7 @@ var openers = map[string]func(*testing.T, *nearcache.Client, nearcache.Config[st
 		return byGetFunc{NewCache(t, client, config), config.Load}
 	},
 	"Keyed": func(t *testing.T, client *nearcache.Client, config nearcache.Config[string]) getter {
-		keyed, err := nearcache.NewKeyed[string](NewCache(t, client, config))
-		Check(t, err)
-		return keyed
+		return NewTyped(t, client, config)
 	},
 	"Tagged": func(t *testing.T, client *nearcache.Client, config nearcache.Config[string]) getter {
 		config.Name, config.Prefix = "tagged", Prefix

@@ -17,6 +17,7 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -49,7 +50,7 @@ var features = map[string]feature{
 
 // items are the methods with many keys that Cache and Tagged share.
 type items interface {
-	nearcache.Items[string]
+	cachetest.Items[string]
 	SetMany(context.Context, map[string]string, ...nearcache.WriteOption) error
 	DeleteMany(context.Context, []string) error
 	Warm(context.Context, iter.Seq[string], nearcache.BulkOptions) error
@@ -202,18 +203,16 @@ func TestTyped(t *testing.T) {
 func TestKeyed(t *testing.T) {
 	type id struct{ Tenant, Number int }
 	compare(t, *smallSize, func(r *run) {
-		cache := NewCache(r.T, Open(r.T, r.options()), nearcache.Config[int]{
-			LoadMany: nearcache.LoadManyKeyed(func(_ context.Context, ids []id) (map[id]int, error) {
+		keyed := NewCache(r.T, Open(r.T, r.options()), nearcache.ConfigOf[id, int]{
+			LoadMany: func(_ context.Context, ids []id) (map[id]int, error) {
 				r.loads.Add(uint64(len(ids)))
 				found := make(map[id]int)
 				for _, id := range ids {
 					found[id] = id.Number
 				}
 				return found, nil
-			}),
+			},
 		})
-		keyed, err := nearcache.NewKeyed[id](cache)
-		Check(r, err)
 		var ids []id
 		for n := range r.keys {
 			ids = append(ids, id{n / 10, n})

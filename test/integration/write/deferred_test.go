@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/redis/repeat"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/nearcachetest"
@@ -102,7 +103,7 @@ func (db *table) config() stringConfig { return stringConfig{Load: db.load, TTL:
 
 // A scopedCache is what these tests need of Cache and Tagged.
 type scopedCache interface {
-	nearcache.Items[string]
+	cachetest.Items[string]
 	itemCache
 	DeleteMany(context.Context, []string) error
 	GetItem(context.Context, string, ...nearcache.ReadOption) (nearcache.Item[string], error)
@@ -156,13 +157,6 @@ func deferredCalls() map[string]deferredCall {
 		"Delete": func(ctx context.Context, _ *nearcache.Client, c scopedCache) error { return c.Delete(ctx, lateKey) },
 		"DeleteMany": func(ctx context.Context, _ *nearcache.Client, c scopedCache) error {
 			return c.DeleteMany(ctx, []string{"8/k", lateKey})
-		},
-		"Keyed.Invalidate": func(ctx context.Context, _ *nearcache.Client, c scopedCache) error {
-			keyed, err := nearcache.NewKeyed[string](c)
-			if err != nil {
-				return err
-			}
-			return keyed.Invalidate(ctx, lateKey)
 		},
 		"Client.Invalidate": func(ctx context.Context, client *nearcache.Client, _ scopedCache) error {
 			return client.Invalidate(ctx, Prefix+lateKey)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -83,15 +84,29 @@ func TestInvalidKeyHoldsUpNoOther(t *testing.T) {
 			}
 		}
 	}
-	RunVirtual(t, "a typed key without a text", func(t *testing.T) {
-		r := newChangedRow(t, false)
-		keyed, err := nearcache.NewKeyed[unprintable](r.cache)
-		Check(t, err)
-		if err := keyed.Invalidate(t.Context(), unprintable{}, unprintable{lateKey}); !errors.Is(err, nearcache.ErrInvalidKey) {
-			t.Errorf("got %v, want ErrInvalidKey", err)
-		}
-		r.want(t, "new")
-	})
+}
+
+func TestKeyWithoutATextHoldsUpNoOther(t *testing.T) {
+	type cache = *nearcache.CacheOf[unprintable, string]
+	valid := unprintable{lateKey}
+	for name, call := range map[string]func(context.Context, cache) error{
+		"Invalidate": func(ctx context.Context, c cache) error { return c.Invalidate(ctx, unprintable{}, valid) },
+		"DeleteMany": func(ctx context.Context, c cache) error { return c.DeleteMany(ctx, []unprintable{{}, valid}) },
+		"SetMany": func(ctx context.Context, c cache) error {
+			return c.SetMany(ctx, map[unprintable]string{{}: "set", valid: "set"})
+		},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			r := newChangedRow(t, false)
+			writer := NewCache(t, Open(t, OptionsFor(r.server)), cachetest.WithKeys[unprintable](r.config()))
+			err := call(t.Context(), writer)
+			if !errors.Is(err, nearcache.ErrInvalidKey) {
+				t.Errorf("got %v, want ErrInvalidKey", err)
+			}
+			Mentions(t, err, "no text")
+			r.want(t, "new")
+		})
+	}
 }
 
 func TestKeyWithThePrefixInvalidatesBothReadings(t *testing.T) {

@@ -236,6 +236,7 @@ func TestFailures(t *testing.T) {
 		t.Run(library+"/the client is closed", func(t *testing.T) {
 			start(t, server, 0)
 			harness.CloseNode(t, client)
+			harness.CloseNode(t, typedClient)
 			harness.Mentions(t, update(t.Context()), "closed")
 		})
 	}

@@ -21,7 +21,7 @@ type User struct {
 var (
 	client    *nearcache.Client
 	users     *nearcache.Cache[User]
-	usersByID *nearcache.Keyed[uint, User]
+	usersByID *nearcache.CacheOf[uint, User]
 	db        *sql.DB
 	orm       *gorm.DB
 )
@@ -51,7 +51,7 @@ func inTransaction(ctx context.Context, do func(context.Context, *sql.Tx) error)
 	return err
 }
 
-// load is for LoadKeyed, with gorm.ErrRecordNotFound as Config.NotFound.
+// load is Config.Load, with gorm.ErrRecordNotFound as Config.NotFound.
 func load(ctx context.Context, id uint) (user User, err error) {
 	err = orm.WithContext(ctx).First(&user, "id = ?", id).Error // Find would cache an empty User
 	return user, err

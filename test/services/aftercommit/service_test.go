@@ -1,6 +1,7 @@
 package aftercommit_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"time"
@@ -8,10 +9,14 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 	"github.com/go-nearcache/nearcache/test/services/sqltest"
 )
+
+// typedClient has usersByID, because one client cannot have two caches with one prefix.
+var typedClient *nearcache.Client
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
@@ -44,8 +49,15 @@ func start(t *testing.T, server sqltest.Server, sourceLag time.Duration) *servic
 
 	redis := nearcachetest.NewRedis(t)
 	options := nearcache.Options{Prefixes: []string{"user:"}, RemoteTimeout: time.Minute}
+	loadByText := func(ctx context.Context, text string) (User, error) {
+		id, err := nearcache.ParseKey[uint](text)
+		if err != nil {
+			return User{}, err
+		}
+		return load(ctx, id)
+	}
 	config := nearcache.Config[User]{
-		Name: "users", Prefix: "user:", Load: nearcache.LoadKeyed(load), LoadTimeout: time.Minute,
+		Name: "users", Prefix: "user:", Load: loadByText, LoadTimeout: time.Minute,
 		NotFound: gorm.ErrRecordNotFound, NegativeTTL: time.Hour, SourceLag: sourceLag,
 	}
 	var err error
@@ -54,7 +66,8 @@ func start(t *testing.T, server sqltest.Server, sourceLag time.Duration) *servic
 	client = redis.NewClient(t, options)
 	users, err = nearcache.New(client, config)
 	harness.Check(t, err)
-	usersByID, err = nearcache.NewKeyed[uint](users)
+	typedClient = redis.NewClient(t, options)
+	usersByID, err = nearcache.New(typedClient, cachetest.WithKeys[uint](config))
 	harness.Check(t, err)
 	return s
 }

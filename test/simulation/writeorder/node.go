@@ -9,6 +9,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 )
 
 // A node is the client whose writes are checked, with its one cache. Its timeouts are the defaults.
@@ -21,7 +22,7 @@ type node struct {
 
 // cache is a Cache or a Tagged.
 type cache interface {
-	nearcache.Items[string]
+	cachetest.Items[string]
 	GetFunc(context.Context, string, loadFunc, ...nearcache.ReadOption) (string, error)
 	SetMany(context.Context, map[string]string, ...nearcache.WriteOption) error
 	Update(context.Context, string, func(string, bool) (string, error), ...nearcache.WriteOption) (string, error)

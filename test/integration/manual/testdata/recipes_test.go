@@ -15,6 +15,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/examples/recipes"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/nearcachetest"
@@ -195,13 +196,10 @@ func TestDirectory(t *testing.T) {
 		connect(t, nearcachetest.NewRedis(t))
 		var owner source[string]
 		var rows source[User]
-		tenants := must(nearcache.New(client, nearcache.Config[string]{Name: "tenants", Prefix: "tenant:", Load: owner.load}))
-		config := nearcache.Config[User]{Name: "members", Prefix: "user:", Load: rows.load}
-		tagged := must(nearcache.NewTagged(client, config, tenantTags))
-		d := recipes.Directory[User]{
-			Tenants: must(nearcache.NewKeyed[int64](tenants)),
-			Members: must(nearcache.NewKeyed[recipes.MemberID](tagged)),
-		}
+		tenants := cachetest.WithKeys[int64](nearcache.Config[string]{Prefix: "tenant:", Load: owner.load})
+		members := cachetest.WithKeys[recipes.MemberID](nearcache.Config[User]{Prefix: "user:", Load: rows.load})
+		tagged := must(nearcache.NewTagged(client, members, func(id recipes.MemberID) []string { return tenantTags(UserID(id)) }))
+		d := recipes.Directory[User]{Tenants: must(nearcache.New(client, tenants)), Members: tagged}
 		rename := func(name, tag, want string) {
 			t.Helper()
 			rows.set(User{Name: name}, nil)
@@ -234,16 +232,13 @@ func TestDirectory(t *testing.T) {
 
 func TestTagsOfTypedKeys(t *testing.T) {
 	client = newTestClient(t)
-	tagged, err := nearcache.NewTagged(client, nearcache.Config[User]{Name: "users", Prefix: "user:"}, tenantTags)
-	check(err)
-	users, err := nearcache.NewKeyed[UserID](tagged)
-	check(err)
+	users := must(nearcache.NewTagged(client, nearcache.ConfigOf[UserID, User]{Prefix: "user:"}, tenantTags))
 	wanted := map[UserID]error{{"acme", 42}: nearcache.ErrNotFound, {"a:b", 42}: nearcache.ErrNotFound, {"a", 42}: nil}
 	for id := range wanted {
 		check(users.Set(ctx, id, User{Name: "Ada"}))
 	}
-	check(tagged.InvalidateTag(ctx, "tenant:acme"))
-	check(tagged.InvalidateTag(ctx, "tenant:a:b"))
+	check(users.InvalidateTag(ctx, "tenant:acme"))
+	check(users.InvalidateTag(ctx, "tenant:a:b"))
 	for id, want := range wanted {
 		if _, err := users.Get(ctx, id); !errors.Is(err, want) {
 			t.Errorf("after InvalidateTag, the error of %v is %v, want %v", id, err, want)
@@ -283,16 +278,15 @@ func TestTenantsLoadByTypedKeys(t *testing.T) {
 	configure(t, slices.Collect(maps.Keys(settings))...)
 	client = newTestClient(t)
 	name := "Ada"
-	tagged := must(newTenantUsers(func(_ context.Context, id UserID) (User, error) {
+	users := must(newTenantUsers(func(_ context.Context, id UserID) (User, error) {
 		if id != (UserID{"acme", 42}) {
 			return User{}, sql.ErrNoRows
 		}
 		return User{Name: name}, nil
 	}))
-	users := must(nearcache.NewKeyed[UserID](tagged))
 	must(users.Get(ctx, UserID{"acme", 42}))
 	name = "Grace"
-	check(tagged.InvalidateTag(ctx, "tenant:acme"))
+	check(users.InvalidateTag(ctx, "tenant:acme"))
 	if user := must(users.Get(ctx, UserID{"acme", 42})); user.Name != name {
 		t.Errorf("after InvalidateTag, the name is %q", user.Name)
 	}

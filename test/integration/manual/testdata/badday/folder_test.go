@@ -14,6 +14,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/examples/recipes"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/nearcachetest"
@@ -69,7 +70,8 @@ func (w *world) withoutCommit(block func(context.Context) error) func(context.Co
 }
 
 func tag(w *world) recipe {
-	w.watch(must(nearcache.NewTagged(w.second, config, tenantTags)), "acme:42")
+	second := must(nearcache.NewTagged(w.second, cachetest.WithKeys[UserID](config), tenantTags))
+	w.watch(cachetest.ByText[UserID, User]{CacheOf: second.CacheOf}, "acme:42")
 	return w.afterRename(needsNoRepeat, invalidateTenant)
 }
 

@@ -20,6 +20,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/test/services/sqltest"
@@ -29,7 +30,7 @@ var (
 	db        *sql.DB
 	orm       *gorm.DB
 	direct    *gorm.DB // meets no fault
-	usersByID *nearcache.Keyed[uint, User]
+	usersByID *nearcache.CacheOf[uint, User]
 	greetings *nearcache.Cache[User]
 	orders    *nearcache.Tagged[[]Order]
 )
@@ -94,8 +95,15 @@ func (w *world) testFullPool(r recipe) {
 // commitAndDelete returns the recipe of a block that leaves a pending deletion to the node.
 func (w *world) commitAndDelete(want string, block func(context.Context) error) recipe {
 	w.openUsers()
-	usersByID = must(nearcache.NewKeyed[uint](users))
 	return recipe{run: block, want: want, promise: hidesOutage}
+}
+
+// commitByID is commitAndDelete for a block whose cache has typed keys.
+func (w *world) commitByID(want string, block func(context.Context) error) recipe {
+	r := w.commitAndDelete(want, block)
+	testutil.Check(w, users.Close(w.Context()))
+	usersByID = must(nearcache.New(client, cachetest.WithKeys[uint](config)))
+	return r
 }
 
 func guideRename(w *world) recipe {
@@ -246,16 +254,19 @@ func hotRow(w *world) recipe {
 }
 
 func gormSave(w *world) recipe {
-	config.Load, config.NotFound = w.beforeLateCommit(nearcache.LoadKeyed(load)), gorm.ErrRecordNotFound
-	return w.commitAndDelete("new", func(ctx context.Context) error { return save(ctx, &User{ID: 42, Name: "new"}) })
+	config.NotFound = gorm.ErrRecordNotFound
+	config.Load = w.beforeLateCommit(func(ctx context.Context, text string) (User, error) {
+		return load(ctx, must(nearcache.ParseKey[uint](text)))
+	})
+	return w.commitByID("new", func(ctx context.Context) error { return save(ctx, &User{ID: 42, Name: "new"}) })
 }
 
 func gormCondition(w *world) recipe {
-	return w.commitAndDelete(oldName+"/7", func(ctx context.Context) error { return moveTeam(ctx, 0, 7) })
+	return w.commitByID(oldName+"/7", func(ctx context.Context) error { return moveTeam(ctx, 0, 7) })
 }
 
 func nestedSave(w *world) recipe {
-	return w.commitAndDelete("new", inNestedScope(func(ctx context.Context, tx *gorm.DB) error {
+	return w.commitByID("new", inNestedScope(func(ctx context.Context, tx *gorm.DB) error {
 		return errors.Join(tx.Save(&User{ID: 42, Name: "new"}).Error, usersByID.Invalidate(ctx, 42))
 	}))
 }
