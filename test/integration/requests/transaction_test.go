@@ -135,38 +135,6 @@ func withTimeout(f framework, timeout time.Duration) framework {
 	}
 }
 
-// A mongoSession does not tell whether it is in a transaction, so its Update needs no scope.
-type mongoSession struct{ _ byte } // empty structs may share their address
-
-func (*mongoSession) AbortTransaction(context.Context) error { return nil }
-
-func TestUpdatesInTheTransactionsOfSessions(t *testing.T) {
-	Virtual(t, func(t *testing.T) {
-		type row struct {
-			N    int64
-			Hash string `json:"-" nearcache:"-"`
-		}
-		var committed atomic.Int64
-		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), nearcache.Config[row]{
-			Load:  func(context.Context, string) (row, error) { return row{committed.Load(), "hash"}, nil },
-			Store: func(ctx context.Context, key string, _ row) error { return errorOf(new(database).load(ctx, key)) },
-		})
-		increment := func() int64 {
-			ctx := context.WithValue(t.Context(), txKey{}, new(mongoSession))
-			updated, err := cache.Update(ctx, "a", func(r row, _ bool) (row, error) { return row{r.N + 1, r.Hash}, nil })
-			Check(t, err)
-			return updated.N
-		}
-		first := increment()
-		time.AfterFunc(time.Second, func() { committed.Store(first) })
-		if second := increment(); second != 2 {
-			t.Errorf("an update beside an open transaction gives %d", second)
-		}
-		time.Sleep(nearcache.DefaultLoadTimeout + 2*nearcache.DefaultRemoteTimeout) // the second one is rolled back
-		Want(t, cache, "a", row{N: 1})
-	})
-}
-
 // Each reader makes an unshared load while the key is being loaded. Those loads must not keep the key out of L1 for good.
 func TestReadersInTransactionsFillAHotKeyWithoutRedis(t *testing.T) {
 	Virtual(t, func(t *testing.T) {

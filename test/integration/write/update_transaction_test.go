@@ -23,8 +23,8 @@ type (
 		tx *transaction
 	}
 
-	// A mongoSession does not tell whether it is in a transaction.
-	mongoSession struct{}
+	mongoSession    struct{ running bool }
+	oldMongoSession struct{ state *mongoSession }
 
 	xormSession struct {
 		transaction
@@ -36,8 +36,13 @@ type (
 )
 
 func (*mongoSession) AbortTransaction(context.Context) error { return nil }
-func (*xormSession) Begin() error                            { return nil }
-func (s *xormSession) IsInTx() bool                          { return s.began }
+func (s *mongoSession) TransactionRunning() bool             { return s.running }
+
+func (*oldMongoSession) AbortTransaction(context.Context) error { return nil }
+func (s *oldMongoSession) ClientSession() *mongoSession         { return s.state }
+
+func (*xormSession) Begin() error   { return nil }
+func (s *xormSession) IsInTx() bool { return s.began }
 
 func exclaim(row string, _ bool) (string, error) { return row + "!", nil }
 
@@ -95,8 +100,10 @@ func TestUpdateInATransactionIsRefusedBeforeItsWrite(t *testing.T) {
 		"in a framework's context":       {held: tx, scoped: true, hidden: true},
 		"a unit of work":                 {held: &unitOfWork{tx}, scoped: true},
 		"a unit of work with a lock":     {held: &lockedUnitOfWork{tx: tx}, scoped: true},
-		"a session in a scope":           {held: new(mongoSession), scoped: true},
-		"a session that has begun one":   {held: &xormSession{began: true}},
+		"an idle session in a scope":     {held: new(mongoSession), scoped: true},
+		"a busy session of xorm":         {held: &xormSession{began: true}},
+		"a busy session of MongoDB":      {held: &mongoSession{running: true}},
+		"that of an older driver":        {held: &oldMongoSession{&mongoSession{running: true}}},
 		"Store has it from another path": {held: tx, scoped: true, storeIgnoresValues: true},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
@@ -126,8 +133,9 @@ func TestUpdateWhoseStoreCommitsByItselfIsNotRefused(t *testing.T) {
 		"an empty field":                 {held: new(unitOfWork), scoped: true},
 		"an empty field beside a lock":   {held: new(lockedUnitOfWork), scoped: true},
 		"another database's transaction": {held: new(transaction), storeIgnoresValues: true},
-		"a session without a scope":      {held: new(mongoSession)},
-		"an idle session":                {held: new(xormSession)},
+		"an idle session of MongoDB":     {held: new(mongoSession)},
+		"that of an older driver":        {held: &oldMongoSession{new(mongoSession)}},
+		"an idle session of xorm":        {held: new(xormSession)},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			cache, row, _, err := c.run(t)
