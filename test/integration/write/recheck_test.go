@@ -187,24 +187,91 @@ func TestStoreInATransactionIsRechecked(t *testing.T) {
 	}
 	RunVirtual(t, "a rollback", func(t *testing.T) {
 		_, cache := open(t)
-		ctx, end := request(t)
+		ctx, _ := request(t)
 		Check(t, cache.Set(ctx, lateKey, "rolled back"))
-		time.Sleep(2 * repeat.Delay)
-		Want(t, cache, lateKey, "rolled back") // an Update would need this value until the commit
-		end()
 		time.Sleep(repeat.Delay + noWait)
 		Want(t, cache, lateKey, "old")
 	})
-	RunVirtual(t, "an invalidation after the commit", func(t *testing.T) {
+	RunVirtual(t, "another request's invalidation before the commit", func(t *testing.T) {
+		db, cache := open(t)
+		ctx, end := request(t)
+		Check(t, errors.Join(cache.Set(ctx, lateKey, "new"), cache.Invalidate(t.Context(), lateKey)))
+		Want(t, cache, lateKey, "old")
+		db.rows.Store(lateKey, "new")
+		end()
+		time.Sleep(repeat.Delay + noWait)
+		Want(t, cache, lateKey, "new")
+	})
+	RunVirtual(t, "a context that ends long before the commit", func(t *testing.T) {
+		db, cache := open(t)
+		ctx, end := request(t)
+		Check(t, cache.Set(ctx, lateKey, "new"))
+		end()
+		time.Sleep(4 * repeat.Delay)
+		Want(t, cache, lateKey, "old")
+		db.rows.Store(lateKey, "new")
+		time.Sleep(lastRecheck)
+		Want(t, cache, lateKey, "new")
+	})
+	RunVirtual(t, "the cost of an invalidation after the commit", func(t *testing.T) {
 		db, cache := open(t)
 		ctx, end := request(t)
 		Check(t, errors.Join(cache.Set(ctx, lateKey, "rolled back"), cache.Invalidate(t.Context(), lateKey)))
 		end()
-		Want(t, cache, lateKey, "old")
-		time.Sleep(2 * lastRecheck)
-		Want(t, cache, lateKey, "old")
-		if loads := db.loads.Load(); loads != 1 {
-			t.Errorf("%d loads, want 1", loads)
+		readFor(t, cache, 2*lastRecheck)
+		if loads := db.loads.Load(); loads != 3 {
+			t.Errorf("%d loads, want one after the invalidation, the first round and the last round", loads)
 		}
+	})
+}
+
+// readFor reads an unchanged item so often that each invalidation costs a load.
+func readFor(t *testing.T, cache itemCache, duration time.Duration) {
+	for range duration / noWait {
+		wantRow(t.Context(), t, cache, lateKey, "old")
+		time.Sleep(noWait)
+	}
+}
+
+// Two requests overlap. Nine more follow, each within the ten rounds of the one before.
+func TestOneOverlapDoesNotProlongLaterRechecks(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		db := new(table)
+		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), db.config())
+		overlapping, endOverlapping := request(t)
+		Check(t, cache.Invalidate(overlapping, lateKey))
+		for range 10 {
+			ctx, end := request(t)
+			Check(t, cache.Invalidate(ctx, lateKey))
+			end()
+			endOverlapping()
+			readFor(t, cache, 8*repeat.Delay)
+		}
+		if loads := db.loads.Load(); loads > 20 {
+			t.Errorf("eleven invalidations have cost %d loads, want at most 20", loads)
+		}
+	})
+}
+
+// A recheck lists only so many contexts, so it cannot see the end of the oldest.
+func TestManyShortRequestsDoNotEndTheRecheckOfALongOne(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		db := new(table)
+		cache := NewCache(t, Open(t, OptionsFor(StartMemory(t))), db.config())
+		long, _ := request(t)
+		Check(t, cache.Invalidate(long, lateKey))
+		var ends []context.CancelFunc
+		for range 150 {
+			short, end := request(t)
+			Check(t, cache.Invalidate(short, lateKey))
+			ends = append(ends, end)
+		}
+		for _, end := range ends {
+			end()
+		}
+		readFor(t, cache, 4*repeat.Delay)
+		db.rows.Store(lateKey, "new")
+		time.Sleep(lastRecheck)
+		Want(t, cache, lateKey, "new")
 	})
 }
