@@ -19,6 +19,8 @@ func (*counter) AppendSlots(slots []Slot, name string) []Slot { return append(sl
 
 func (*counter) MaySendTwice(string) bool { return true }
 
+func (*counter) Recheck(context.Context, []string) {}
+
 func (c *counter) Deliver(_ context.Context, names []string, _ bool) error {
 	c.delivered += len(names)
 	return nil

@@ -275,3 +275,78 @@ func TestManyShortRequestsDoNotEndTheRecheckOfALongOne(t *testing.T) {
 		Want(t, cache, lateKey, "new")
 	})
 }
+
+// Middleware begins the transaction, and a repository opens the scope. That scope outlasts all rounds of a recheck.
+func TestScopeInsideItsTransactionIsRechecked(t *testing.T) {
+	forEachDeferredCall(t, func(t *testing.T, p *deferredPair) {
+		ctx, end := request(t)
+		Check(t, inScope(ctx, func(ctx context.Context) error {
+			defer time.Sleep(2 * lastRecheck)
+			return p.invalidate(ctx)
+		}))
+		time.Sleep(2 * repeat.Delay)
+		p.wantEverywhere(t, "old")
+		p.rows.Store(lateKey, "new")
+		end()
+		time.Sleep(repeat.Delay)
+		p.wantEverywhere(t, "new")
+	})
+}
+
+func TestWriteInAScopeInsideItsTransactionIsRecheckedAndLogged(t *testing.T) {
+	t.Parallel()
+	set := func(ctx context.Context, c scopedCache) error { return c.Set(ctx, lateKey, "new") }
+	remove := func(ctx context.Context, c scopedCache) error { return c.Delete(ctx, lateKey) }
+	for name, c := range map[string]struct {
+		write             func(context.Context, scopedCache) error
+		through, isTagged bool
+	}{
+		"Set":        {write: set},
+		"tagged Set": {write: set, isTagged: true},
+		"Delete":     {write: remove},
+		"Store":      {write: set, through: true},
+		"Remove":     {write: remove, through: true},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			client, wantLogged := openCounting(t, missingScope)
+			db := new(table)
+			config := db.config()
+			if c.through {
+				config.Store = db.store
+				config.Remove = func(ctx context.Context, key string) error { return db.store(ctx, key, "new") }
+			}
+			cache := openScoped(t, client, c.isTagged, config)
+			ctx, end := request(t)
+			Check(t, inScope(ctx, func(ctx context.Context) error { return c.write(ctx, cache) }))
+			if c.through { // their recheck has a last round, and so needs no context that lasts until the commit
+				end()
+			}
+			readFor(t, cache, 4*repeat.Delay)
+			db.rows.Store(lateKey, "new")
+			end()
+			time.Sleep(lastRecheck)
+			wantRow(t.Context(), t, cache, lateKey, "new")
+			wantLogged(1)
+		})
+	}
+}
+
+func TestScopeInsideASurroundedTransactionNeedsNoRecheck(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		client, wantLogged := openCounting(t, "its commit")
+		db := new(table)
+		config := db.config()
+		config.Store = db.store
+		cache := NewCache(t, client, config)
+		db.commit(t, func(ctx context.Context) error {
+			return inScope(ctx, func(ctx context.Context) error {
+				return errors.Join(cache.Set(ctx, lateKey, "old"), cache.Invalidate(ctx, lateKey))
+			})
+		})
+		readFor(t, cache, 2*lastRecheck)
+		if loads := db.loads.Load(); loads != 1 {
+			t.Errorf("%d loads, want 1", loads)
+		}
+		wantLogged(0)
+	})
+}
