@@ -1,27 +1,13 @@
 package tracking
 
-import (
-	"strconv"
-	"strings"
-
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
-)
+import "github.com/go-nearcache/nearcache/internal/redis/reply"
 
 // aclStep is the command that shows whether the user may read the tracked keys.
 const aclStep = "MGET"
 
 // filtersPushes reports whether the server omits keys that the user may not read from its pushes, as Redis 8.10 and
 // later do. On such a server, revoking a permission stops the invalidations of keys that the program still caches.
-func (s Server) filtersPushes() bool {
-	if s.Product != "redis" {
-		return false
-	}
-	major, rest, _ := strings.Cut(s.Version, ".")
-	minor, _, _ := strings.Cut(rest, ".")
-	first, err1 := strconv.Atoi(major)
-	second, err2 := strconv.Atoi(minor)
-	return err1 == nil && err2 == nil && (first > 8 || first == 8 && second >= 10)
-}
+func (s Server) filtersPushes() bool { return s.Product == "redis" && reply.AtLeast(s.Version, 8, 10) }
 
 // aclKeys returns the keys to read as a test that the ACL lets the user read everything under the prefixes. For "user:"
 // they are "user:" and "user:\x00". An ACL pattern that matches the bare prefix and ends in * matches every key under

@@ -77,17 +77,7 @@ func ParseRole(reply any) Role {
 // RoleDropsOutput reports whether ROLE can make the server drop pending replies and pushes, as Valkey 9 does with I/O
 // threads (fact 16 of docs/design/coherence.md). I/O threads can be enabled at any time, so only the product and
 // version decide.
-func RoleDropsOutput(product, version string) bool {
-	if product == "redis" {
-		return version == valkeyCompatibilityVersion
-	}
-	first, _, _ := strings.Cut(version, ".")
-	major, _ := strconv.Atoi(first)
-	return product == "valkey" && major >= 9
-}
-
-// valkeyCompatibilityVersion is the version of Redis that Valkey claims to be with extended-redis-compatibility.
-const valkeyCompatibilityVersion = "7.2.4"
+func RoleDropsOutput(product, version string) bool { return MayBeValkey(product, version, 9, 0) }
 
 // Replication is a server's place in the replication stream.
 type Replication struct {

@@ -95,7 +95,7 @@ func TestVersionTable(t *testing.T) {
 
 	var special []string
 	for _, name := range product {
-		special = append(special, matches(`(?:\bolder\(|\bfirst == )(\d+(?:, | && second >= )\d+)`, read(t, name))...)
+		special = append(special, matches(`(?:\bolder\(|\breply\.AtLeast\(\S+, )([1-9]\d*, \d+)`, read(t, name))...)
 	}
 	if len(special) == 0 {
 		t.Error("no code compares server versions: does the test still know how that is written?")
