@@ -1,7 +1,10 @@
 package dropin_test
 
 import (
+	"context"
+	"crypto/tls"
 	"fmt"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -106,11 +109,15 @@ func TestRueidisWholeHashesStayCached(t *testing.T) {
 		"EXISTS":                   {command: "EXISTS", fields: 128, valueBytes: 70, want: whole},
 		"too many fields for HLEN": {command: "HLEN", fields: 129, valueBytes: 70, want: brief},
 		"no scripts, short values": {command: "HGETALL", fields: 2, valueBytes: 1, noScripts: true, want: whole},
+		"no scripts, a TTL":        {command: "HGETALL", fields: 2, valueBytes: 1, expires: true, noScripts: true, want: brief},
 		"no scripts, long values":  {command: "HGETALL", fields: 2, valueBytes: 70, noScripts: true, want: brief},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if !hasFieldTTLs {
 				c.expires, c.want = false, whole
+			}
+			if version := server.Version(); c.noScripts && version.Valkey && version.AtLeast(9, 2) {
+				c.want = brief // no encoding shows that a hash has no TTLs
 			}
 			keys := []string{Prefix + name + ":1", Prefix + name + ":2"} // the first read shows what the server supports
 			for _, key := range keys {
@@ -138,6 +145,57 @@ func TestRueidisWholeHashesStayCached(t *testing.T) {
 					t.Errorf("%s is kept for %v, want %v", key, left, c.want)
 				}
 			}
+		})
+	}
+}
+
+// From Valkey 9.2, a small hash keeps the encoding "listpack" when a field gets a TTL. The proxy imitates such a hash,
+// whose field has ten minutes left. On earlier versions, that encoding still saves the script its other commands.
+func TestRueidisListpackMayHaveTTLs(t *testing.T) {
+	t.Parallel()
+	const imitation = `
+		local replies = {OBJECT = 'listpack', HLEN = %s, HKEYS = {'a'}, HPTTL = {600000}}
+		local reply = function(command) return replies[command] end
+		local redis = {call = reply, pcall = reply}`
+	server := redistest.Start(t, redistest.Config{})
+	server.Do(t, "HSET", "test:h", "a", "1")
+	for name, c := range map[string]struct {
+		version, length string // length is the reply to HLEN; empty if the server refuses the script
+		want            time.Duration
+	}{
+		"a small hash":          {"9.2.0", "1", 10 * time.Minute},
+		"a later version":       {"10.0.1", "1", 10 * time.Minute},
+		"too many fields":       {"9.2.0", "5000", briefTTL},
+		"HLEN is denied":        {"9.2.0", "{err = 'NOPERM'}", briefTTL},
+		"another type":          {"9.2.0", "{err = 'WRONGTYPE'}", time.Hour},
+		"no scripts":            {"9.2.0", "", briefTTL},
+		"before 9.2":            {"9.1.1", "1", time.Hour},
+		"before 9.2, no script": {"9.1.1", "", time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			proxy := StartProxy(t, server)
+			proxy.SetIntercept(func(args []string) ([]string, bool) {
+				switch {
+				case args[0] == "HPTTL":
+					return []string{"EVAL", "return {-2}", "0"}, true
+				case args[0] == "OBJECT":
+					return []string{"ECHO", "listpack"}, true
+				case args[0] == "EVAL_RO" && c.length == "":
+					return []string{"UNKNOWN"}, true
+				case args[0] == "EVAL_RO":
+					return append([]string{"EVAL", fmt.Sprintf(imitation, c.length) + args[1]}, args[2:]...), true
+				}
+				return args, true
+			})
+			options := OptionsFor(proxy)
+			options.Redis.DialCtxFn = func(ctx context.Context, to string, d *net.Dialer, _ *tls.Config) (net.Conn, error) {
+				conn, err := d.DialContext(ctx, "tcp", to)
+				return redistest.AsValkey(conn, c.version), err
+			}
+			_, client := Wrapped(t, options)
+			b := client.B()
+			wantCachedFor(t, client, b.Hgetall().Key("test:h").Cache().Pin(), c.want)
+			wantCachedFor(t, client, b.Hvals().Key("test:h").Cache().Pin(), c.want)
 		})
 	}
 }
