@@ -316,6 +316,58 @@ func TestNoCopyThatCostsTooMuch(t *testing.T) {
 	}
 }
 
+// missBetweenWrites changes wholeKey, and then reads fields that were never read.
+func (s wholeScene) missBetweenWrites(misses int) {
+	s.server.Do(s, "HSET", wholeKey, "0", s.newName())
+	s.fence()
+	for range misses {
+		s.read("hget", wholeKey, s.newName())
+	}
+}
+
+// Each disturbance raises the price of a copy above the misses between two writes.
+func TestCopiesReturnAfterADisturbance(t *testing.T) {
+	t.Parallel()
+	const misses = 50
+	for name, disturb := range map[string]func(s wholeScene) (end []string){
+		"the hash was large": func(s wholeScene) []string {
+			setFields(s.T, s.server, wholeKey, manyFields, "v")
+			return []string{"DEL", wholeKey}
+		},
+		"attempts have failed": func(s wholeScene) []string {
+			s.server.Do(s, "ACL", "SETUSER", "default", "-memory")
+			return []string{"ACL", "SETUSER", "default", "+memory"}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := oneServerScene(t, "rueidis", nearcache.Options{})
+			end := disturb(s)
+			s.missBetweenWrites(misses)
+			s.awaitCopier()
+			s.server.Do(t, end...)
+			harness.Eventually(t, "a copy", func() bool {
+				s.missBetweenWrites(misses)
+				return s.proxy.Count("HSCAN", wholeKey) > 0
+			})
+		})
+	}
+}
+
+// A hash that changes too often to earn its copy gets about one probe for the misses that a copy would cost.
+func TestHashThatStaysLargeIsSeldomProbed(t *testing.T) {
+	t.Parallel()
+	const writes, misses, price = 40, 50, manyFields * 96 / 512
+	s := oneServerScene(t, "rueidis", nearcache.Options{})
+	setFields(t, s.server, wholeKey, manyFields, "v")
+	for range writes {
+		s.missBetweenWrites(misses)
+	}
+	probes, scans := s.proxy.Count("MEMORY", "USAGE", wholeKey), s.proxy.Count("HSCAN", wholeKey)
+	if most := 1 + writes*misses/(price-misses); probes > most || scans > 0 {
+		t.Errorf("%d probes and %d scans, want at most %d and none", probes, scans, most)
+	}
+}
+
 func TestCopyCountsTowardsMaxBytes(t *testing.T) {
 	t.Parallel()
 	s := oneServerScene(t, "rueidis", nearcache.Options{})
