@@ -259,3 +259,33 @@ func TestAssertionsNeedANode(t *testing.T) {
 	mentions(t, record(t, func(t testing.TB) { nearcachetest.EventuallyCoherent(t, time.Second, "k", "v") }), "needs a node")
 	mentions(t, record(t, func(t testing.TB) { nearcachetest.AssertNotStalerThan[string](t, time.Second, "k") }), "needs a node")
 }
+
+func TestAssertionsTakeTypedKeys(t *testing.T) {
+	t.Parallel()
+	virtualtime.Test(t, func(t *testing.T) {
+		type userID struct {
+			Tenant string
+			Number int
+		}
+		redis, key := nearcachetest.NewRedis(t), userID{"acme", 42}
+		open := func() *nearcache.CacheOf[userID, string] {
+			cache, err := nearcache.New(redis.NewClient(t, nearcache.Options{}), nearcache.ConfigOf[userID, string]{Prefix: "user:"})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return cache
+		}
+		writer, reader := open(), open()
+		program := nearcachetest.ReaderFuncOf[userID, string](func(ctx context.Context, id userID) (string, error) {
+			return reader.Get(ctx, id)
+		})
+		staleness := nearcachetest.AssertNotStalerThan(t, nearcache.DefaultMaxStaleness, key, reader, program)
+		for _, name := range []string{"Ada", "Grace"} {
+			if err := staleness.Write(name, func() error { return writer.Set(t.Context(), key, name) }); err != nil {
+				t.Fatal(err)
+			}
+			nearcachetest.EventuallyCoherent(t, time.Second, key, name, writer, reader, program)
+		}
+		staleness.Stop()
+	})
+}

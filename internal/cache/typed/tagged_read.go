@@ -122,12 +122,13 @@ func (t *Tagged) GetMany(
 	if load != nil && o.MayLoad() {
 		t.items.entry.LoaderInfo.NoteGetFunc()
 	}
+	own := spec.OwnLoader{Batch: load}
 	var ofChanged []readthrough.Failure
 	if scope := deferral.Holding(ctx); scope != nil {
 		var changed []string
 		keys, changed = splitChanged(scope, t.isChanged, keys)
 		changed = lists.Map(changed, tags.Generation{}.Location)
-		ofChanged = t.items.Reads.GetManyChanged(ctx, changed, load, o, byUserKey{items})
+		ofChanged = t.items.Reads.GetManyChanged(ctx, changed, own, o, byUserKey{items})
 	}
 	reader := t.reader(o, load != nil)
 	locations, failures, knownMiss := t.index.LocateMany(ctx, keys, reader)
@@ -144,7 +145,7 @@ func (t *Tagged) GetMany(
 			t.noteUnlocated(o)
 		}
 	}
-	report := t.items.Reads.GetMany(ctx, located, load, reader.Options, byUserKey{items})
+	report := t.items.Reads.GetMany(ctx, located, own, reader.Options, byUserKey{items})
 	if t.items.Reads.Query(ctx, reader.Options).Stores() {
 		t.outdateOtherCopies(located, report.Failures)
 	}

@@ -29,7 +29,7 @@ var openers = map[string]opener{
 	"tags":            virtual(opensTags),
 	"registered-tags": both(virtual(opensTags), virtual(deletesUnderRegisteredTags)),
 
-	"hints": virtual(opensHints),
+	"hints": virtual(findsHintsAgain),
 
 	"lease":              virtual(outlastsSilentHolder),
 	"traced-lease":       both(virtual(outlastsSilentHolder), hasTrace),

@@ -30,7 +30,7 @@ func TestEveryOptionStatesItsDefault(t *testing.T) {
 			}
 		}
 	}
-	for _, structure := range []string{"Options", "Config", "BulkOptions"} {
+	for _, structure := range []string{"Options", "ConfigOf", "BulkOptions"} {
 		if len(structs[structure]) == 0 {
 			t.Errorf("package nearcache has no struct %s", structure)
 		}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
@@ -48,18 +49,61 @@ func TestFailedKeysAreNotAbsent(t *testing.T) {
 	}
 }
 
+// A oneRow is a database that answers every query with the same row.
+type oneRow struct {
+	database
+	values []driver.Value
+}
+
+func (r oneRow) Connect(context.Context) (driver.Conn, error) { return r, nil }
+func (r oneRow) Columns() []string                            { return make([]string, len(r.values)) }
+
+func (r oneRow) QueryContext(context.Context, string, []driver.NamedValue) (driver.Rows, error) {
+	return r, nil
+}
+
+func (r oneRow) Next(row []driver.Value) error {
+	copy(row, r.values)
+	return nil
+}
+
+func answerWith(t *testing.T, values ...driver.Value) {
+	before := db
+	db = sql.OpenDB(oneRow{values: values})
+	t.Cleanup(func() {
+		check(db.Close())
+		db = before
+	})
+}
+
 func TestSecondKeyFollowsItsItem(t *testing.T) {
 	client = nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{})
-	defer func(before *sql.DB) { db = before }(db)
-	db = sql.OpenDB(database{})
 	var rows source[Member]
-	members := must(nearcache.New(client, nearcache.Config[Member]{Prefix: "member:", Load: rows.load}))
+	config := cachetest.WithKeys[int64](nearcache.Config[Member]{Prefix: "member:", Load: rows.load})
+	members := must(nearcache.New(client, config))
 	byEmail := must(newMembersByEmail(members))
-	for _, id := range []string{"1", "2"} {
+	answerWith(t, int64(42), "ada@example.com")
+	for _, id := range []int64{1, 2} {
 		rows.set(Member{ID: id, Email: "ada@example.com"}, nil)
-		check(members.Invalidate(ctx, "uncommitted"))
-		if member := must(byEmail.Get(ctx, "ada@example.com")); member.ID != id {
-			t.Errorf("the ID is %q, want %q", member.ID, id)
+		check(members.Invalidate(ctx, 42))
+		if member := must(byEmail.Get(ctx, "Ada@Example.com")); member.ID != id {
+			t.Errorf("the ID is %d, want %d", member.ID, id)
+		}
+	}
+}
+
+func TestSecondKeyFollowsItsTenant(t *testing.T) {
+	client = nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{})
+	var rows source[TenantMember]
+	config := cachetest.WithKeys[UserID](nearcache.Config[TenantMember]{Prefix: "user:", Load: rows.load})
+	members := must(nearcache.NewTagged(client, config, tenantTags))
+	byEmail := must(newTenantIndex(members))
+	answerWith(t, "acme", int64(42), "ada@example.com")
+	for _, name := range []string{"Ada", "Lady Lovelace"} {
+		rows.set(TenantMember{"acme", "ada@example.com", name}, nil)
+		check(members.InvalidateTag(ctx, "tenant:acme"))
+		if member := must(byEmail.Get(ctx, Email{"acme", "Ada@Example.com"})); member.Name != name {
+			t.Errorf("the name is %q, want %q", member.Name, name)
 		}
 	}
 }
