@@ -29,7 +29,8 @@ var openers = map[string]opener{
 	"tags":            virtual(opensTags),
 	"registered-tags": both(virtual(opensTags), virtual(deletesUnderRegisteredTags)),
 
-	"hints": virtual(findsHintsAgain),
+	"hints":          virtual(findsHintsAgain),
+	"digested-hints": virtual(opensDigestedHints),
 
 	"lease":              virtual(outlastsSilentHolder),
 	"traced-lease":       both(virtual(outlastsSilentHolder), hasTrace),
