@@ -374,10 +374,13 @@ func TestDoctorOfSettings(t *testing.T) {
 	for _, line := range regexp.MustCompile(`redis> (CONFIG SET .*)`).FindAllStringSubmatch(out, -1) {
 		s.Do(t, words(line[1])...)
 	}
+	_, out, _ = called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
+	says(t, out, "policy noeviction", "Keep noeviction for mirrors, logins")
+	s.Do(t, "CONFIG", "SET", "maxmemory-policy", "volatile-lru")
 	if code, out, _ = called(t, bounded(t), nil, "doctor", "redis://"+s.Addr()); code != exitFine || strings.Contains(out, "note") {
 		t.Errorf("after what it said was typed: exit code %d:\n%s", code, out)
 	}
-	says(t, out, "can evict a mirror's keys that have a TTL")
+	says(t, out, "can evict logins", "a mirror's keys that have a TTL")
 	s.Do(t, "CONFIG", "SET", "maxmemory-policy", "allkeys-lfu")
 	_, out, _ = called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
 	says(t, out, "CONFIG SET maxmemory-policy allkeys-lru")
@@ -400,6 +403,43 @@ func TestDoctorOfAFullTrackingTable(t *testing.T) {
 	_, out, _ = called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
 	if strings.Contains(out, "tracking-table-max-keys") {
 		t.Errorf("after the advice was taken:\n%s", out)
+	}
+
+	for setting, value := range map[string]string{"tracking-table-max-keys": "3", "maxmemory": "100mb", "maxmemory-policy": "volatile-lru"} {
+		s.Do(t, "CONFIG", "SET", setting, value)
+	}
+	_, out, _ = called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
+	says(t, out, "a larger table can evict items")
+	if strings.Contains(out, advice) {
+		t.Errorf("the command would evict keys:\n%s", out)
+	}
+}
+
+// A server that outgrows its container is killed, and loses what only it holds.
+func TestDoctorPrintsNoLargerMemoryLimit(t *testing.T) {
+	s, _ := start(t, redistest.Config{Settings: []string{"maxmemory 100mb", "maxmemory-policy volatile-lru"}})
+	s.Do(t, "SETRANGE", "large", "95000000", "x")
+	_, out, _ := called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
+	says(t, out, "nearly full", "as far as the host or container has free memory")
+	if strings.Contains(out, "CONFIG SET maxmemory ") {
+		t.Errorf("doctor has guessed a limit:\n%s", out)
+	}
+}
+
+func TestDoctorSaysWhetherTheUserMayUsePubSub(t *testing.T) {
+	s, _ := start(t, redistest.Config{})
+	for rules, want := range map[string]string{
+		"resetchannels &nearcache:bus:*": "the user node may publish and subscribe",
+		"resetchannels &other:*":         "the user node cannot publish and subscribe: NOPERM",
+		"allchannels -publish":           "'publish' command",
+		"allchannels -subscribe":         "'subscribe' command",
+	} {
+		s.Do(t, words("ACL SETUSER node reset on >hunter2 ~* +@all "+rules)...)
+		code, out, _ := called(t, bounded(t), environment{"REDISCLI_AUTH": "hunter2"}, "doctor", "redis://node@"+s.Addr())
+		says(t, out, want)
+		if code != exitFine {
+			t.Errorf("%s: exit code %d, although few services need Pub/Sub", rules, code)
+		}
 	}
 }
 

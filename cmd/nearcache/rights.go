@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"crypto/rand"
 	"fmt"
 	"slices"
@@ -133,6 +134,21 @@ func (s *server) testWrite() {
 		s.say("prefix", note, fmt.Sprintf("services must set Options.Prefixes. Without that list, nearcache.Open "+
 			"fails, because the user %s may not write under %s", s.user(), servers.TestPrefix))
 	}
+}
+
+// pubSub reports whether the user may use a bus on Pub/Sub with the default prefix. It leaves the connection
+// subscribed, so it runs last.
+func (s *server) pubSub() {
+	const prefix = "nearcache:bus:"
+	channel := prefix + doctorKeys + rand.Text()
+	published := do(s.ctx, s.client, "PUBLISH", channel, "").Error()
+	subscribed := s.client.Do(s.ctx, s.client.B().Subscribe().Channel(channel).Build()).Error()
+	if err := cmp.Or(published, subscribed); err != nil {
+		s.say("pubsub", note, fmt.Sprintf("the user %s cannot publish and subscribe: %v. Only a bus or a Reloader on "+
+			"Pub/Sub needs that, with +publish +subscribe +unsubscribe &%s*", s.user(), s.secrets.Redact(err), prefix))
+		return
+	}
+	s.say("pubsub", fine, fmt.Sprintf("the user %s may publish and subscribe under %s", s.user(), prefix))
 }
 
 // runs reports whether a command succeeds.
