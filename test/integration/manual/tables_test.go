@@ -1,11 +1,14 @@
 package manual_test
 
 import (
+	"fmt"
 	"os/exec"
 	"path"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // The metrics of the semantic conventions have no literal in the code. The package comment of telemetry lists them, and
@@ -104,5 +107,44 @@ func TestVersionTable(t *testing.T) {
 		if version := strings.Join(matches(`(\d+)`, comparison), "."); !strings.Contains(versions, "**Redis "+version+"**") {
 			t.Errorf("the code treats Redis %s specially, and docs/servers.md does not say how it differs", version)
 		}
+	}
+}
+
+// A line of the manual that says "from Redis 7.4 or Valkey 9.0" is meant only for those versions and later ones. Without
+// a version of Valkey, it is meant for Valkey if that includes the version of Redis: Valkey began as Redis 7.2.
+func TestServerAcceptsTheACLRules(t *testing.T) {
+	t.Parallel()
+	group := redistest.StartSentinel(t, redistest.SentinelConfig{})
+	version := group.Servers[0].Version()
+	isMeant := func(line string) bool {
+		var major, minor int
+		if since := matches(`or Valkey (\d+\.\d+)`, line); version.Valkey && len(since) > 0 {
+			_, _ = fmt.Sscanf(since[0], "%d.%d", &major, &minor)
+		} else if since := matches(`[fF]rom Redis (\d+\.\d+)`, line); len(since) > 0 {
+			_, _ = fmt.Sscanf(since[0], "%d.%d", &major, &minor)
+			if version.Valkey {
+				return redistest.Version{Major: 7, Minor: 2}.AtLeast(major, minor)
+			}
+		}
+		return version.AtLeast(major, minor)
+	}
+	tried := 0
+	for line := range strings.Lines(section(t, "docs/servers.md", "ACL permissions")) {
+		server := group.Servers[0]
+		if strings.HasPrefix(line, "With Sentinel") {
+			server = group.Sentinels[0]
+		}
+		rules := matches("(?:^|[ `])([-+][@a-z][a-z_|-]*|[~&][^ `\n]+)", strings.ReplaceAll(line, `\|`, "|"))
+		if len(rules) == 0 || !isMeant(line) {
+			continue
+		}
+		tried += len(rules)
+		command := append([]string{"ACL", "SETUSER", "node", "reset", "resetchannels"}, rules...)
+		if err := server.Command(t.Context(), command...).Error(); err != nil {
+			t.Errorf("%v rejects %q: %v", version, rules, err)
+		}
+	}
+	if tried < 80 {
+		t.Errorf("only %d rules were found", tried)
 	}
 }
