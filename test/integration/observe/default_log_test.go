@@ -18,6 +18,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 )
 
 // A defaultNode is a client with all defaults, 1 ms away from its Redis. Its tests replace slog.Default, so they are
@@ -307,4 +308,28 @@ func TestBlockedDefaultLogHoldsUpNeitherReconnectNorClose(t *testing.T) {
 			t.Errorf("Close took %v", took)
 		}
 	})
+}
+
+func TestDefaultLogNamesAWrongPort(t *testing.T) {
+	address := ports.ForTest(t).Addr()
+	for cause, dial := range map[string]func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error){
+		"connection refused": nil,
+		"connect has failed": func(context.Context, string, *net.Dialer, *tls.Config) (net.Conn, error) {
+			return nil, errors.New("the proxy has rejected the password hunter2")
+		},
+	} {
+		logs := captureDefaultLog(t)
+		options, err := nearcache.ParseURL("redis://" + address)
+		Check(t, err)
+		options.StartWithoutRedis, options.Redis.DialCtxFn = true, dial
+		client, err := nearcache.Open(t.Context(), options)
+		Check(t, err)
+		Eventually(t, "the warning", func() bool { return strings.Contains(logs.String(), "Redis is unavailable") })
+		Check(t, client.Close(t.Context()))
+		_, line, _ := strings.Cut(logs.String(), "Redis is unavailable")
+		line, _, _ = strings.Cut(line, "\n")
+		if !strings.Contains(line, "server="+address) || !strings.Contains(line, cause) || strings.Contains(line, "hunter2") {
+			t.Errorf("want the address and %q, and no password: %s", cause, line)
+		}
+	}
 }
