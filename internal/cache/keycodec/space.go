@@ -13,6 +13,14 @@ const MaxBytes = 512 << 20
 // Reserved marks the library's own keys and values in Redis. No item's key may contain it.
 const Reserved = "\x00nearcache\x00"
 
+const (
+	// TaggedItems follows Config.Prefix in the Redis keys of a tagged cache's items.
+	TaggedItems = "item:"
+
+	// Unlocated replaces the generations in such a key, in the name of the item's pending deletion.
+	Unlocated = Reserved + "item\x00"
+)
+
 // A Space is the set of keys of one cache. A key in Redis is Prefix followed by the cache's key.
 type Space struct {
 	Cache  string // the name, for errors

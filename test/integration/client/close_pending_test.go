@@ -3,6 +3,8 @@ package client_test
 import (
 	"context"
 	"errors"
+	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -131,6 +133,69 @@ func TestTheLastAttemptOfCloseIsBrief(t *testing.T) {
 			if took := time.Since(began); took > c.limit {
 				t.Errorf("Client.Close took %v", took)
 			}
+		})
+	}
+}
+
+func TestCloseCountsTheLossesOfEachCache(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server, ended := StartMemory(t), endedContext(t)
+		w := startWorker(t, server, nil, NewSource(nil))
+		server.Kill()
+		Mentions(t, w.plain.Invalidate(ended, Numbered("k", 2000)...), "pending")
+		Mentions(t, w.tagged.Invalidate(ended, "7/k"), "pending")
+		Mentions(t, w.client.InvalidatePrefix(ended, Prefix+"old:"), "pending")
+		Mentions(t, w.client.Invalidate(ended, Prefix+"other"), "pending")
+		err := w.client.Close(ended)
+		Mentions(t, err, `2000 of the cache "plain"`, `1 of the cache "tagged", such as ["test:t:7/k"]`,
+			`1 outside the open caches, such as ["test:other"]`, `all keys under ["test:old:"]`)
+		if named := strings.Count(err.Error(), Prefix+"p:"); named != 10 {
+			t.Errorf("the error names %d keys of one cache: %v", named, err)
+		}
+	})
+}
+
+// An operator passes the keys in the error to another node.
+func TestInvalidateAcceptsWhatCloseNames(t *testing.T) {
+	const key = "7/k"
+	for name, lose := range map[string]func(context.Context, worker) error{
+		"an item":   func(ctx context.Context, w worker) error { return w.tagged.Invalidate(ctx, key) },
+		"a tag":     func(ctx context.Context, w worker) error { return w.tagged.InvalidateTag(ctx, Tenants(key)...) },
+		"all items": func(ctx context.Context, w worker) error { return w.tagged.InvalidateAll(ctx) },
+		"an item of a closed cache": func(ctx context.Context, w worker) error {
+			return errors.Join(w.tagged.Invalidate(ctx, key), w.tagged.Close(ctx))
+		},
+		"an item of an unopened cache": func(ctx context.Context, w worker) error {
+			return errors.Join(w.tagged.Close(ctx), w.client.Invalidate(ctx, Prefix+"t:"+key))
+		},
+	} {
+		RunVirtual(t, name, func(t *testing.T) {
+			source, server, ended := NewSource(map[string]string{key: "old"}), StartMemory(t), endedContext(t)
+			operator, writer := startWorker(t, server, nil, source), startWorker(t, server, nil, source)
+			wantRow := func(want string) {
+				t.Helper()
+				if got, err := operator.tagged.Get(t.Context(), key, nearcache.Fresh()); got != want || err != nil {
+					t.Fatalf("got %q, %v, want %q", got, err, want)
+				}
+			}
+			wantRow("old")
+			time.Sleep(time.Second) // the load is stored in the background
+			source.Set(key, "new")
+			server.Server.SetLoading(true)
+			Mentions(t, lose(ended, writer), "pending")
+			lost := writer.client.Close(ended)
+			Mentions(t, lost, "still pending")
+			time.Sleep(5 * time.Second)
+			server.Server.SetLoading(false)
+			wantRow("old")
+
+			for _, named := range regexp.MustCompile(`"(test:[^"]*)"`).FindAllStringSubmatch(lost.Error(), -1) {
+				if strings.Contains(named[1], `\x00`) {
+					t.Errorf("an internal name: %v", lost)
+				}
+				Check(t, operator.client.Invalidate(t.Context(), named[1]))
+			}
+			wantRow("new")
 		})
 	}
 }
