@@ -177,27 +177,42 @@ func TestCyclesFailAtOnce(t *testing.T) {
 	})
 }
 
-func TestLimitOnInputs(t *testing.T) {
+// counting returns pages that read as many items as their key says.
+func counting(t *testing.T, s *site, name string) *pageCache {
+	return newPages(t, s.client, name, func(ctx context.Context, key string) (string, error) {
+		count, _ := strconv.Atoi(key)
+		_, err := s.items.GetMany(ctx, Numbered("item", count))
+		return key, err
+	})
+}
+
+func TestValueOfManyInputs(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		s := newSite(t, nil, nil)
-		keys := make([]string, derived.MaxInputs)
-		for i := range keys {
-			keys[i] = strconv.Itoa(i)
+		pages := counting(t, s, "members")
+		keep(t, pages, "10001", "10001")
+		s.write(t, "item10000", "new")
+		deliver()
+		if e := pages.Explain("10001"); e.InvalidatedBy != Prefix+"item10000" {
+			t.Errorf("after a write of the last input, InvalidatedBy is %q", e.InvalidatedBy)
 		}
-		full := newPages(t, s.client, "full", func(ctx context.Context, _ string) (string, error) {
-			_, err := s.items.GetMany(ctx, keys)
-			return "full", err
-		})
-		outer := newPages(t, s.client, "outer", func(ctx context.Context, key string) (string, error) {
-			count, _ := strconv.Atoi(key)
-			_, _ = s.items.GetMany(ctx, keys[:count])
-			_, _ = full.Get(ctx, "")
-			return full.Get(ctx, "")
-		})
-		keep(t, outer, "9999", "full")
-		wantError(t, outer, "10000", derived.ErrTooManyInputs, "outer", "10000")
-		keys = append(keys, "one more")
-		wantError(t, full, "again", derived.ErrTooManyInputs, "full", "10000")
+	})
+}
+
+func TestEachCacheSaysOnceThatAValueDoesNotFit(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		logs := new(Logs)
+		s := newSite(t, func(o *nearcache.Options) { o.MaxBytes, o.Logger = 1<<20, logs.Logger() }, nil)
+		for i, name := range []string{"members", "followers"} {
+			pages := counting(t, s, name)
+			keep(t, pages, "100", "100")
+			for range 2 {
+				want(t, pages, "10000", "10000")
+			}
+			if n := strings.Count(logs.String(), "raise Options.MaxBytes"); n != i+1 || !strings.Contains(logs.String(), name) {
+				t.Errorf("%d warnings after the cache %s:\n%s", n, name, logs)
+			}
+		}
 	})
 }
 

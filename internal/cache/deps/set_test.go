@@ -1,6 +1,7 @@
 package deps
 
 import (
+	"errors"
 	"slices"
 	"testing"
 
@@ -94,5 +95,29 @@ func TestEachServerHasItsOwnWatermarkAndEpoch(t *testing.T) {
 	}
 	if s.Confirm("moved", replica.Shard.Epoch(), localcache.Never); s.End().Input != "moved" {
 		t.Error("an answer from an epoch that the set has not noted is accepted")
+	}
+}
+
+// Keys and nested sets count once each, however often they are read.
+func TestLimitCountsDistinctInputs(t *testing.T) {
+	var x Index
+	key, nested := input{key: "last"}, setOf(&x)
+	for name, oneMore := range map[string]func(*Set){
+		"a key":        func(s *Set) { s.link(nil, input{key: "other"}) },
+		"a nested set": func(s *Set) { s.Include(setOf(&x)) },
+	} {
+		s := x.NewSet(nil)
+		s.links = make([]*link, Max-2, Max) // they stand for earlier inputs
+		for range 2 {
+			s.link(nil, key)
+			s.Include(nested)
+		}
+		if s.err != nil {
+			t.Fatalf("at the limit: %v", s.err)
+		}
+		oneMore(s)
+		if err := s.Seal(); !errors.Is(err, ErrTooMany) {
+			t.Errorf("%s beyond the limit: %v", name, err)
+		}
 	}
 }
