@@ -82,7 +82,7 @@ func TestLargeReadDelaysNoOtherFill(t *testing.T) {
 }
 
 func TestLargeMGetBorrowsAgainOnlyAfterHits(t *testing.T) {
-	const keys = 1000
+	const keys = 2000 // more than the allowance and the misses of this test cover
 	nearby(t, "small", func(b bubble) {
 		fillsOf := func(catalog string) int64 {
 			var fills atomic.Int64
@@ -107,6 +107,50 @@ func TestLargeMGetBorrowsAgainOnlyAfterHits(t *testing.T) {
 			b.Errorf("after the hits, an MGET filled %d keys, want %d", third, keys)
 		}
 	})
+}
+
+// The allowance never holds the price of such an MGET at once, and an earlier one has used it up.
+func TestLargeMGetHitsAfterAFewReads(t *testing.T) {
+	const keys, reads = 3000, 10
+	for _, name := range []string{"MGET", "MGET of rueidis"} {
+		t.Run(name, func(t *testing.T) {
+			nearby(t, "small", func(b bubble) {
+				for range 2 {
+					readsOfMany[name](b, numberedKeys("first", keys))
+				}
+				read := func() { readsOfMany[name](b, numberedKeys("second", keys)) }
+				for range reads {
+					read()
+					check(b, b.near.Client().Fence(b.Context()))
+				}
+				if sent := b.commands(read); sent > 0 {
+					b.Errorf("after %d reads, the MGET still costs %d commands", reads, sent)
+				}
+			})
+		})
+	}
+}
+
+// The fills of all pages cost five times the full allowance.
+func TestRepeatedPagesOfMGetsHit(t *testing.T) {
+	const pages, keys, passes = 200, 20, 8
+	for _, name := range []string{"MGET", "MGET of rueidis"} {
+		t.Run(name, func(t *testing.T) {
+			nearby(t, "small", func(b bubble) {
+				readAll := func() {
+					for page := range pages {
+						readsOfMany[name](b, numberedKeys(fmt.Sprint(page), keys))
+					}
+				}
+				for range passes {
+					readAll()
+				}
+				if sent := b.commands(readAll); sent > pages/10 {
+					b.Errorf("after %d passes, %d pages still cost %d commands", passes, pages, sent)
+				}
+			})
+		})
+	}
 }
 
 // The fills of the long tail keep the allowance at its minimum, so it never covers the MGET, and never overflows.
@@ -143,27 +187,27 @@ func TestHotMGetHitsAgainBesideALongTail(t *testing.T) {
 	}
 }
 
-// Loans are bounded, also if no borrowing MGET ever hits, and if hits repay them.
-func TestLoansAtMostDoubleTheCommands(t *testing.T) {
-	const requests, keys, coldL1 = 1000, 100, 2 * 832
-	for name, c := range map[string]struct{ hits, most int }{
-		"without hits": {0, requests * 2 * 5 / 4},
-		"beside hits":  {10, requests * (2 + 10) * 2},
+// Admission wants the fills of the second pass, but none of them ever hits. Only MGETs above 64 keys may borrow.
+func TestWastedFillsOfMGetsAreBounded(t *testing.T) {
+	const pages, passes, coldL1 = 300, 2, 832
+	for name, c := range map[string]struct{ keys, hits, spent int }{
+		"no loans":           {keys: 64, spent: 1},
+		"loans":              {keys: 100, spent: 2},
+		"loans, beside hits": {keys: 100, hits: 10, spent: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nearby(t, "small", func(b bubble) {
 				sent := b.commands(func() {
-					for request := range requests {
-						for range 2 {
-							readsOfMany["MGET"](b, numberedKeys(fmt.Sprint(request), keys))
-						}
+					for read := range passes * pages {
+						readsOfMany["MGET"](b, numberedKeys(fmt.Sprint(read%pages), c.keys))
 						for range c.hits {
 							b.want(b.Context(), "small")
 						}
 					}
 				})
-				if b.Log(sent); sent > c.most+coldL1 {
-					b.Errorf("Redis ran %d commands, want at most %d", sent, c.most+coldL1)
+				earned := passes*pages*c.keys/8 + passes*pages*c.hits + coldL1
+				if most := passes*pages + c.spent*earned; sent > most {
+					b.Errorf("Redis ran %d commands, want at most %d", sent, most)
 				}
 			})
 		})

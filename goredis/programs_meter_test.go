@@ -10,6 +10,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -58,8 +59,8 @@ func (s site) commands(t *testing.T) (total int64) {
 }
 
 type programCost struct {
-	roundTrips, commands int64
-	copied               bool // L1 has copied a hash, perhaps in the warm-up
+	roundTrips, commands int64 // each key of an MGET counts as a command
+	copied               bool  // L1 has copied a hash, perhaps in the warm-up
 }
 
 // measure runs a program on a new client, and returns its cost after the warm-up. A plain client needs none.
@@ -75,12 +76,13 @@ func (s site) measure(t *testing.T, p program, dropIn bool) programCost {
 	if dropIn {
 		p.run(c, warmUp)
 	}
-	commands, roundTrips := s.commands(t), m.roundTrips.Load()
+	sent := func() int64 { return s.commands(t) + m.furtherKeys.Load() }
+	commands, roundTrips := sent(), m.roundTrips.Load()
 	p.run(c, measurement)
 	if lone := m.loneDeletes.Load(); lone > 0 {
 		t.Errorf("%d pipelines of GET and DEL have reached Redis without their GET", lone)
 	}
-	cost := programCost{m.roundTrips.Load() - roundTrips, s.commands(t) - commands, m.scanned.Load()}
+	cost := programCost{m.roundTrips.Load() - roundTrips, sent() - commands, m.scanned.Load()}
 	if dropIn {
 		p.runWithTimeouts(t, c, m, s.admin)
 	}
@@ -92,6 +94,7 @@ func (s site) measure(t *testing.T, p program, dropIn bool) programCost {
 type meter struct {
 	stall       atomic.Pointer[stall]
 	roundTrips  atomic.Int64
+	furtherKeys atomic.Int64 // of MGETs, beyond the first
 	scanned     atomic.Bool
 	loneDeletes atomic.Int64 // writes to a connection that have a DEL but no GET; programs send no such pipeline
 }
@@ -124,6 +127,7 @@ func (c *meteredConn) Write(data []byte) (int, error) {
 	if bytes.Contains(data, []byte("\r\nHSCAN\r\n")) {
 		c.meter.scanned.Store(true)
 	}
+	c.meter.furtherKeys.Add(furtherKeys(data))
 	if onlyCopies(data) {
 		return c.Conn.Write(data)
 	}
@@ -133,6 +137,27 @@ func (c *meteredConn) Write(data []byte) (int, error) {
 		c.meter.roundTrips.Add(1)
 	}
 	return c.Conn.Write(data)
+}
+
+var mgetHeader = regexp.MustCompile(`\*(\d+)\r\n\$4\r\n(?i:MGET)\r\n`)
+
+// furtherKeys returns how many keys the MGETs in data have beyond their first.
+func furtherKeys(data []byte) (keys int64) {
+	for _, match := range mgetHeader.FindAllSubmatch(data, -1) {
+		parts, _ := strconv.ParseInt(string(match[1]), 10, 64)
+		keys += parts - 2
+	}
+	return keys
+}
+
+func TestMeterCountsOnlyTheKeysOfMGets(t *testing.T) {
+	var data []byte
+	for _, command := range [][]string{{"MGET", "a", "b", "c"}, {"mget", "a", "b"}, {"HMGET", "a", "b"}, {"GET", "a"}} {
+		data = resp.AppendCommand(data, command...)
+	}
+	if got := furtherKeys(data); got != 3 {
+		t.Errorf("%d further keys, want 3", got)
+	}
 }
 
 // commandName matches the beginning of a command. No key, field or value of a program contains such text.
