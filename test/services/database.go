@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
+	"gorm.io/gorm/clause"
 	"gorm.io/gorm/logger"
 
 	"github.com/go-nearcache/nearcache"
@@ -273,6 +274,14 @@ func (d *database) user(ctx context.Context, key string) (*user, error) {
 		return nil, nearcache.ErrNotFound
 	}
 	return u, err
+}
+
+// lockUser reads a user, and locks its row until the transaction of ctx ends.
+func (d *database) lockUser(ctx context.Context, key string) (*user, error) {
+	u := new(user)
+	return u, d.withGorm(ctx, func(tx *gorm.DB) error {
+		return tx.Clauses(clause.Locking{Strength: clause.LockingStrengthUpdate}).Take(u, "id = ?", idOf(key)).Error
+	})
 }
 
 // saveUser writes Revision and UpdatedAt into the model. GORM's clock is the revision, so that both databases agree.

@@ -291,6 +291,9 @@ func (s *service) user(ctx context.Context, r request) (answers, error) {
 }
 
 func (s *service) renameUser(ctx context.Context, r request) (answers, error) {
+	if s.Transaction {
+		return s.renameLockedUser(ctx, r)
+	}
 	u, err := s.users.Update(ctx, r.key(), func(current *user, exists bool) (*user, error) {
 		if !exists {
 			return nil, errors.New("no such user")
@@ -299,6 +302,17 @@ func (s *service) renameUser(ctx context.Context, r request) (answers, error) {
 		renamed.Name = r.text()
 		return &renamed, nil
 	})
+	return answer("user", r.id, u.String(), err)
+}
+
+// renameLockedUser is renameUser in a request's transaction, where Update is refused.
+func (s *service) renameLockedUser(ctx context.Context, r request) (answers, error) {
+	u, err := s.db.lockUser(ctx, r.key())
+	if err != nil {
+		return nil, err
+	}
+	u.Name = r.text()
+	err = errors.Join(s.db.saveUser(ctx, r.key(), u), s.users.Invalidate(ctx, r.key()))
 	return answer("user", r.id, u.String(), err)
 }
 
