@@ -42,7 +42,7 @@ var openers = map[string]opener{
 	"refresh-lock":       virtual(obeysRefreshLock),
 	"update-lock":        virtual(obeysUpdateLock),
 
-	"lag":            both(storesNoLaggingLoad, virtual(updatesNoLaggingRow)),
+	"lag":            both(virtual(storesNoLaggingLoad), virtual(updatesNoLaggingRow)),
 	"lag-in-cluster": obeysLagTombstoneInSlot,
 	"gone":           virtual(servesNoDeletedValue(braceKeys...)),
 	"gone-all":       virtual(servesNoDeletedValue("a", "b")),

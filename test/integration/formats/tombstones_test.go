@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
+	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
 // braceKeys are the deleted items of the samples "lag" and "gone". The braces decide how a tombstone is named.
@@ -19,18 +20,16 @@ var braceKeys = []string{"a", "{a}b", "a{b", "a}b", "a{}b"}
 // sourceLag is the Config.SourceLag of the samples.
 const sourceLag = 10 * time.Minute
 
-// wantUnstored fails the test unless the sample keeps the loads of keys out of Redis. A Lua script makes that decision,
-// so the server is real.
-func wantUnstored(t *testing.T, s sample, keys ...string) {
-	t.Parallel()
-	server, client := s.start(t)
+// wantUnstored fails the test unless the sample keeps the loads of keys out of Redis, if the loader does not ask. held
+// reads a Redis key.
+func wantUnstored(t *testing.T, client *nearcache.Client, held func(key string) (string, bool), keys ...string) {
 	cache := NewCache(t, client, textConfig{Codec: nearcache.String(), SourceLag: sourceLag, Load: Always("lagging")})
 	for _, key := range append([]string{"undeleted"}, keys...) {
 		Want(t, cache, key, "lagging")
 		var stored bool
 		Eventually(t, "the lease ends", func() bool {
 			var value string
-			value, stored = Stored(t, server, Prefix+key)
+			value, stored = held(Prefix + key)
 			return !stored || value == "lagging"
 		})
 		if want := key == "undeleted"; stored != want {
@@ -39,12 +38,20 @@ func wantUnstored(t *testing.T, s sample, keys ...string) {
 	}
 }
 
-func storesNoLaggingLoad(t *testing.T, s sample) { wantUnstored(t, s, braceKeys...) }
+func storesNoLaggingLoad(t *testing.T, s sample) {
+	server, client := s.start(t)
+	wantUnstored(t, client, func(key string) (string, bool) { return Stored(t, server, key) }, braceKeys...)
+}
 
-// In a cluster, the script cannot read the usual tombstones of these keys, which are in other slots.
+// In a cluster, nodes read only the tombstones in the slots of these keys.
 func obeysLagTombstoneInSlot(t *testing.T, s sample) {
-	inSlot := s.only(func(key string) bool { return !strings.Contains(key, "{"+Prefix) })
-	wantUnstored(t, inSlot, "a}b", "a{}b")
+	t.Parallel()
+	n := StartCluster(t, redistest.ClusterConfig{Replicas: -1}, nil)
+	for _, c := range s.only(func(key string) bool { return !strings.Contains(key, "{"+Prefix) }).commands {
+		Check(t, n.Outsider.Do(t.Context(), n.Outsider.B().Arbitrary(c[0]).Keys(c[1]).Args(c[2:]...).Build()).Error())
+	}
+	Check(t, n.Cache.Close(t.Context())) // it has the samples' prefix
+	wantUnstored(t, n.Client, func(key string) (string, bool) { return n.Held(t, key) }, "a}b", "a{}b")
 }
 
 func updatesNoLaggingRow(t *testing.T, s sample) {

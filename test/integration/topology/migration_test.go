@@ -143,7 +143,7 @@ func TestAbsenceEndsWhenItsSlotMigrates(t *testing.T) {
 	})
 }
 
-// A migration separates a lease from the tombstone that forbids storing its load.
+// A migration separates a lease from the tombstone that its load reads.
 func TestSourceLagHoldsWhileASlotMigrates(t *testing.T) {
 	t.Parallel()
 	n := StartCluster(t, redistest.ClusterConfig{Replicas: -1}, nil)

@@ -10,7 +10,6 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
-	"github.com/go-nearcache/nearcache/tracking"
 )
 
 // A server can lack scripts without an ACL: Garnet does by default, and Redis after rename-command.
@@ -88,61 +87,47 @@ end
 
 func TestSourceLagHoldsWhereScriptsMustDeclareKeys(t *testing.T) {
 	t.Parallel()
-	for name, rewrite := range map[string]func(eval []string) []string{
-		"Dragonfly": func(eval []string) []string {
-			return append([]string{"EVAL", declaredKeysOnly + eval[1]}, eval[2:]...)
+	server := StartRedis(t)
+	proxy := StartProxy(t, server)
+	proxy.SetIntercept(func(args []string) ([]string, bool) {
+		switch args[0] {
+		case "EVAL":
+			return append([]string{"EVAL", declaredKeysOnly + args[1]}, args[2:]...), true
+		case "EVALSHA": // an unknown hash makes the node send the text
+			return append([]string{"EVALSHA", strings.Repeat("0", 40)}, args[2:]...), true
+		}
+		return args, true
+	})
+	client := Open(t, OptionsFor(proxy))
+	single := NewCache(t, client, nearcache.Config[string]{
+		Name: "single", Prefix: Prefix + "single:", SourceLag: Endless, Load: Always("old"),
+	})
+	batched := NewCache(t, client, nearcache.Config[string]{
+		Name: "batched", Prefix: Prefix + "batched:", SourceLag: Endless,
+		LoadMany: func(_ context.Context, keys []string) (map[string]string, error) {
+			rows := make(map[string]string)
+			for _, key := range keys {
+				rows[key] = "old"
+			}
+			return rows, nil
 		},
-		"a proxy that hides its shards": func(eval []string) []string {
-			if eval[2] == "2" && tracking.Slot(eval[3]) != tracking.Slot(eval[4]) {
-				return []string{"EVAL", "return redis.error_reply('CROSSSLOT Keys in request hash to different slots')", "0"}
+	})
+	changed, unchanged := []string{"plain", "{tag}a", "open{", "close}"}, []string{"other", "{tag}b", "other{"}
+	all := slices.Concat(changed, unchanged)
+	Check(t, single.DeleteMany(t.Context(), changed))
+	Check(t, batched.DeleteMany(t.Context(), changed))
+	for _, key := range all {
+		Want(t, single, key, "old")
+	}
+	_, err := batched.GetMany(t.Context(), all)
+	Check(t, err)
+	CloseNode(t, client) // waits for the stores
+	for _, cache := range []string{"single:", "batched:"} {
+		for _, key := range all {
+			value, stored := Stored(t, server, Prefix+cache+key)
+			if want := slices.Contains(unchanged, key); stored != want || stored && !strings.Contains(value, "old") {
+				t.Errorf("Redis holds %q under %s; want a value: %t", value, cache+key, want)
 			}
-			return eval
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			server := StartRedis(t)
-			proxy := StartProxy(t, server)
-			proxy.SetIntercept(func(args []string) ([]string, bool) {
-				switch args[0] {
-				case "EVAL":
-					return rewrite(args), true
-				case "EVALSHA": // an unknown hash makes the node send the text
-					return append([]string{"EVALSHA", strings.Repeat("0", 40)}, args[2:]...), true
-				}
-				return args, true
-			})
-			client := Open(t, OptionsFor(proxy))
-			single := NewCache(t, client, nearcache.Config[string]{
-				Name: "single", Prefix: Prefix + "single:", SourceLag: Endless, Load: Always("old"),
-			})
-			batched := NewCache(t, client, nearcache.Config[string]{
-				Name: "batched", Prefix: Prefix + "batched:", SourceLag: Endless,
-				LoadMany: func(_ context.Context, keys []string) (map[string]string, error) {
-					rows := make(map[string]string)
-					for _, key := range keys {
-						rows[key] = "old"
-					}
-					return rows, nil
-				},
-			})
-			changed, unchanged := []string{"plain", "{tag}a", "open{", "close}"}, []string{"other", "{tag}b", "other{"}
-			all := slices.Concat(changed, unchanged)
-			Check(t, single.DeleteMany(t.Context(), changed))
-			Check(t, batched.DeleteMany(t.Context(), changed))
-			for _, key := range all {
-				Want(t, single, key, "old")
-			}
-			_, err := batched.GetMany(t.Context(), all)
-			Check(t, err)
-			CloseNode(t, client) // waits for the stores
-			for _, cache := range []string{"single:", "batched:"} {
-				for _, key := range all {
-					value, stored := Stored(t, server, Prefix+cache+key)
-					if want := slices.Contains(unchanged, key); stored != want || stored && !strings.Contains(value, "old") {
-						t.Errorf("Redis holds %q under %s; want a value: %t", value, cache+key, want)
-					}
-				}
-			}
-		})
+		}
 	}
 }

@@ -2,6 +2,7 @@ package fetch
 
 import (
 	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -52,6 +53,6 @@ func (fr *Fetcher) SaveLastGood(f *Fetch, o plan.Outcome, entry expiry.Entry, re
 		Key: f.ItemKey, Hash: f.Key, Token: f.lastGood.Load(),
 		Value: o.Value, Bytes: f.Bytes, Absent: o.Absent, Err: o.Err, Doubtful: o.Doubtful(),
 		Loaded: loaded, Fetched: asOf, Expires: reply.Fetched.Add(ttl),
-		Stored: o.Stored, Fill: f.Token, Shard: reply.Shard,
+		Stored: o.Stored, Fill: f.Token, Shard: reply.Shard, FromPrimary: o.Source == loadcall.Primary,
 	})
 }

@@ -1,6 +1,7 @@
 package flight
 
 import (
+	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
@@ -65,7 +66,9 @@ func (d *Driver) takeShared(f *Flight) bool {
 	if result == nil || !d.plan.Rules.Shared() || !d.plan.Loads() {
 		return false
 	}
-	if !f.mayTake(result) || result.Expired() {
+	// Without Redis, that load has chosen a replica by the messages so far. This flight's readers may need later ones.
+	mayLackWrite := d.NoRedis && result.Outcome.Source == loadcall.Replica && (!f.Confirmed || d.plan.Bounded)
+	if !f.mayTake(result) || result.Expired() || mayLackWrite {
 		if result.Unleased {
 			f.Leases.Exhaust()
 		}

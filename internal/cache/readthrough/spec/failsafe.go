@@ -55,6 +55,7 @@ type Observation struct {
 	Err              error
 	Doubtful         bool // Err is a timeout, from another request's deadline or from the loader
 	Loaded           bool // the result comes from the loader, not from Redis
+	FromPrimary      bool // NeedsPrimary has sent that loader to the database's primary
 	Fetched, Expires localcache.Instant
 
 	Stored bool              // Redis has accepted the loaded value
