@@ -70,7 +70,7 @@ func TestOtherTimeoutsAreNotBlamedOnLoadTimeout(t *testing.T) {
 				if key == "own timeout" {
 					return "", context.DeadlineExceeded
 				}
-				<-ctx.Done()
+				time.Sleep(time.Minute - time.Millisecond) // an absence after the timeout would be a failure
 				return "", nearcache.ErrNotFound
 			},
 			Remove: func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() },
