@@ -216,8 +216,11 @@ func TestWastedFillsOfMGetsAreBounded(t *testing.T) {
 
 // The hits of each session just pay for its fill, in which the script calls one of its four commands.
 func TestHashesThatAreReadFiveTimes(t *testing.T) {
-	const sessions, reads = 600, 5
-	ctx, server := t.Context(), redistest.Start(t, redistest.Config{})
+	const sessions = 600
+	ctx, server, reads := t.Context(), redistest.Start(t, redistest.Config{}), 5
+	if version := server.Version(); version.Valkey && version.AtLeast(9, 2) {
+		reads += 3 // the script must call all four commands
+	}
 	plain := plainClient(t, server)
 	if plain.HPTTL(ctx, "test:none", "field").Err() != nil {
 		t.Skip("this test needs a server with the TTLs of fields: make matrix runs it")

@@ -204,6 +204,9 @@ func (s *Server) configuration() []byte {
 	if s.version.AtLeast(7, 0) {
 		line("enable-debug-command yes")
 	}
+	if !s.version.Valkey && s.version.AtLeast(8, 12) {
+		line("cluster-bus-port-protected-mode no") // a cluster's bus needs no TLS here: it listens only on loopback
+	}
 	if s.config.Persistent {
 		line("appendonly yes")
 		line("appendfsync always")

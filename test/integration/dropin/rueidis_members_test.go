@@ -6,6 +6,7 @@ import (
 
 	"github.com/redis/rueidis"
 
+	"github.com/go-nearcache/nearcache/internal/redis/lua"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -67,7 +68,7 @@ func TestRueidisSetMembersExpire(t *testing.T) {
 					return []string{"UNKNOWN"}, true
 				case args[0] == "SPTTL" && args[2] == "MEMBERS":
 					return append([]string{"EVAL", memberTTLs, "1", args[1]}, args[4:]...), true
-				case args[0] == "OBJECT":
+				case args[0] == "OBJECT", args[0] == "EVAL_RO" && args[1] == lua.ShortestFieldTTL:
 					return []string{"ECHO", "listpackex"}, true
 				}
 				return args, true

@@ -46,7 +46,7 @@ func TestRueidisMGet(t *testing.T) {
 			t.Errorf("element %d: hit %v, %d ms left", i, hit, left)
 		}
 	}
-	sent := proxy.Requests(func(r Request) bool { return r.Is("MGET") })
+	sent := proxy.Requests(func(r Request) bool { return r.Is("MGET") && !r.Link }) // from Redis 8.10, heartbeats send MGET
 	if len(sent) != 2 || !slices.Equal(sent[1].Args[1:], keys) || proxy.Count("PTTL") != len(keys) {
 		t.Errorf("sent %v", sent)
 	}

@@ -41,9 +41,10 @@ func TestRueidisHelpersAreAtomicOnOneServer(t *testing.T) {
 	ctx, b := t.Context(), client.B()
 	wantSent := func(want int, command string, call func()) {
 		t.Helper()
-		before := proxy.Count(command)
+		isData := func(r Request) bool { return r.Is(command) && !r.Link } // from Redis 8.10, heartbeats send MGET
+		before := len(proxy.Requests(isData))
 		call()
-		if got := proxy.Count(command) - before; got != want {
+		if got := len(proxy.Requests(isData)) - before; got != want {
 			t.Errorf("%s was sent %d times, want %d", command, got, want)
 		}
 	}
