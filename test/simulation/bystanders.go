@@ -94,6 +94,9 @@ var unqueueableKey = sync.OnceValue(func() string { return strings.Repeat("0", q
 
 // overflowQueue invalidates an item that does not fit into the queue of a node that is cut off.
 func (w *world) overflowQueue(n *node) {
+	if w.keyed {
+		return // no int is that long
+	}
 	if w.bus { // no message holds the key, so the node announces a flush
 		defer w.beginEvent(flushNode, everyNode)()
 	}

@@ -259,8 +259,7 @@ func (h *history) writesWithin(i item, from, to time.Duration) (n int) {
 
 // storable reports whether the cache may keep what a load returned for an item.
 func (h *history) storable(l *load, i item) bool {
-	from := l.began.at - h.config.SourceLag
-	if l.outcome != succeeded || l.staleInput || h.config.SourceLag > 0 && (h.writesWithin(i, from, l.began.at) > 0 || h.affected(everyNode, from, l.began.at, wideWrites...)) {
+	if l.outcome != succeeded || l.staleInput || h.mayBeWithinLag(l, i) {
 		return false
 	}
 	if !l.rows[i].exists {

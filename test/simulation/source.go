@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"strconv"
 	"time"
 
@@ -90,6 +89,7 @@ func (w *world) loadRows(ctx context.Context, node, cache int, owner *call, keys
 	var id int
 	var fault action
 	var sticks *step
+	var hidden map[item]replacement
 	w.record(func(now moment) {
 		l.span = span{now, never}
 		w.h.loads = append(w.h.loads, l)
@@ -99,14 +99,14 @@ func (w *world) loadRows(ctx context.Context, node, cache int, owner *call, keys
 			i := item{cache, number(key)}
 			l.rows[i] = w.source.row(i)
 			if last := w.source.replaced[i]; w.lagsBehind(l, last.by) {
-				l.rows[i] = last.old
-				lists.Put(&l.behind, i, last.by)
+				lists.Put(&hidden, i, last)
 			}
 			t := w.timeline(i)
 			t.loads = append(t.loads, l)
 		}
 	})
 	defer w.record(func(now moment) { l.ended, l.cancelled = now, l.outcome == failed && ctx.Err() != nil })
+	w.readReplica(ctx, l, hidden)
 	if fault == failInputs && l.caller != nil && l.caller.inner {
 		fault = failSource
 	}
@@ -161,13 +161,6 @@ func (w *world) readInput(ctx context.Context, l *load, key int) error {
 func (l *load) inputCall(cache, key int) *call {
 	s := step{do: getItem, node: l.node, cache: cache, key: key, inTransaction: l.transaction != nil}
 	return &call{step: s, inner: true, transaction: l.transaction}
-}
-
-// lagsBehind reports whether a load misses a commit, which may be nil. The source lags only where Config.SourceLag promises to cover it: after the
-// deletion of single keys through the library, and not for a load that Update or another cache builds on.
-func (w *world) lagsBehind(l *load, commit *write) bool {
-	return commit != nil && l.began.at < commit.changed.at+w.config.SourceLag*4/5 && !w.nested && (l.caller == nil || len(l.caller.writes) == 0) &&
-		slices.Contains([]action{invalidate, invalidateKey, remove, forget}, commit.do)
 }
 
 // stick ignores the context of the load, until the load is abandoned and then some.
