@@ -44,6 +44,7 @@ var openers = map[string]opener{
 
 	"lag":            both(virtual(storesNoLaggingLoad), virtual(updatesNoLaggingRow)),
 	"lag-in-cluster": obeysLagTombstoneInSlot,
+	"lag-all":        virtual(sendsEveryLoadToThePrimary),
 	"gone":           virtual(servesNoDeletedValue(braceKeys...)),
 	"gone-all":       virtual(servesNoDeletedValue("a", "b")),
 	"forget":         virtual(servesNoDeletedValue("a")),

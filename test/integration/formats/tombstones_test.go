@@ -54,6 +54,16 @@ func obeysLagTombstoneInSlot(t *testing.T, s sample) {
 	wantUnstored(t, n.Client, func(key string) (string, bool) { return n.Held(t, key) }, "a}b", "a{}b")
 }
 
+// The node starts after the cache was emptied, so only the tombstone tells it.
+func sendsEveryLoadToThePrimary(t *testing.T, s sample) {
+	_, client := s.start(t)
+	load := func(ctx context.Context, _ string) (bool, error) { return nearcache.NeedsPrimary(ctx), nil }
+	needsPrimary := NewCache(t, client, nearcache.Config[bool]{SourceLag: sourceLag, Load: load})
+	Want(t, needsPrimary, "a", true)
+	time.Sleep(sourceLag + time.Second)
+	Want(t, needsPrimary, "b", false)
+}
+
 func updatesNoLaggingRow(t *testing.T, s sample) {
 	_, client := s.start(t)
 	source := &WriteThrough{Source: NewSource(map[string]string{}), Stop: NewCheckpoint(t)}
