@@ -174,12 +174,29 @@ func TestEveryKindOfCacheIsReached(t *testing.T) {
 			return client, cache, err
 		}
 	}
+	besideReplica := func(c *nearcache.Config[string]) { // the replica never gets a change
+		primary := c.Load
+		c.SourceLag = time.Minute
+		c.Load = func(ctx context.Context, id string) (string, error) {
+			if nearcache.NeedsPrimary(ctx) {
+				return primary(ctx, id)
+			}
+			return "old", nil
+		}
+	}
 	for name, c := range map[string]struct {
 		open   opener
 		marker string // that the deletion of user:1 must leave
 	}{
-		"SourceLag": {plain(func(c *nearcache.Config[string]) { c.SourceLag = time.Minute }), l2.ReservedPrefix + "lag"},
-		"FailSafe":  {plain(func(c *nearcache.Config[string]) { c.FailSafe.MaxAge = time.Hour }), l2.GoneSuffix},
+		"SourceLag":    {plain(func(c *nearcache.Config[string]) { c.SourceLag = time.Minute }), l2.ReservedPrefix + "lag"},
+		"NeedsPrimary": {open: plain(besideReplica)},
+		"Tagged with NeedsPrimary": {open: func(w world) (*nearcache.Client, cachetest.Items[string], error) {
+			client, config := w.client("user:"), w.users()
+			besideReplica(&config)
+			cache, err := nearcache.NewTagged(client, config, func(string) []string { return []string{"all"} })
+			return client, cache, err
+		}},
+		"FailSafe": {plain(func(c *nearcache.Config[string]) { c.FailSafe.MaxAge = time.Hour }), l2.GoneSuffix},
 		"Tagged": {open: func(w world) (*nearcache.Client, cachetest.Items[string], error) {
 			client := w.client("user:")
 			cache, err := nearcache.NewTagged(client, w.users(), func(string) []string { return []string{"all"} })
