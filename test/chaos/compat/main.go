@@ -5,7 +5,7 @@
 // First a node of each leaves behind whatever a node can leave in Redis, and one of the other finds it: values, marks of absent items, tagged items, invalidated
 // tags, and the lease of a load that its node did not survive. Each follows a replica by the beats that the other writes. Then two nodes of each read, load, write,
 // delete and invalidate tags on one Redis, and announce changes to each other on a bus over Pub/Sub and one over Streams. One of the two follows the replica.
-// A third current node has RequireKeyTracking.
+// A third current node has RequireKeyTracking. With SourceLag, neither stores a load just after the other's write.
 // It exits with 1 if one did not understand the other.
 package main
 
@@ -57,6 +57,9 @@ func run(ctx context.Context, released, current string, duration time.Duration) 
 		fmt.Printf("the %s node finds what the %s one left: values, absent items, tagged items, an invalidated tag, a lease\n", pair[1], pair[0])
 		if err := shareBeats(ctx, following, programs, pair[0], pair[1]); err != nil {
 			return fmt.Errorf("the beats of the %s node: %w", pair[0], err)
+		}
+		if err := shareLag(ctx, programs, pair[0], pair[1]); err != nil {
+			return fmt.Errorf("the SourceLag of the %s node's writes: %w", pair[0], err)
 		}
 	}
 	return together(ctx, server, following, programs, duration)

@@ -26,6 +26,7 @@ const (
 	JSON    = "json"    // the same with the default codec
 	Loaded  = "loaded"  // a loader is behind it, and so are the next ones
 	Tagged  = "tagged"  // with tags
+	Lagging = "lagging" // with SourceLag; not under RequireKeyTracking
 	PubSub  = "pubsub"  // without Redis, on a bus over Pub/Sub
 	Streams = "streams" // the same over Streams
 )
@@ -46,8 +47,10 @@ const (
 	Set        = "set"
 	Delete     = "delete"
 	Invalidate = "invalidate" // the tag of the key
-	Faults     = "faults"     // the value describes what the cache's bus lost or did not understand, or is ""
-	Follows    = "follows"    // the value is the replica that the node follows, or ""
+	Empty      = "empty"      // InvalidatePrefix of the cache
+	Fence      = "fence"
+	Faults     = "faults"  // the value describes what the cache's bus lost or did not understand, or is ""
+	Follows    = "follows" // the value is the replica that the node follows, or ""
 )
 
 // A Request asks for one operation.
