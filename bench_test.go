@@ -16,7 +16,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 )
 
-// These benchmarks measure each kind of hit and of miss. The file stands alone, so a copy runs in an older commit too:
+// These benchmarks measure each kind of hit and of miss. The file stands alone, so a copy runs in another commit too:
 //
 //	go test -run none -bench . bench_test.go
 
@@ -181,6 +181,16 @@ func BenchmarkTaggedGet(b *testing.B) {
 	cache, err := nearcache.NewTagged(client, benchConfig, func(string) []string { return tags })
 	testutil.Check(b, err)
 	measureHits(b, client, stringKey, func(key string) error {
+		_, err := cache.Get(ctx, key)
+		return err
+	})
+}
+
+func BenchmarkKeyedTaggedGet(b *testing.B) {
+	ctx, client, tags := b.Context(), benchClient(b), []string{"all"}
+	cache, err := nearcache.NewTagged(client, benchConfigOf[benchKey](), func(benchKey) []string { return tags })
+	testutil.Check(b, err)
+	measureHits(b, client, structKey, func(key benchKey) error {
 		_, err := cache.Get(ctx, key)
 		return err
 	})

@@ -73,3 +73,17 @@ func formOf(t reflect.Type) form {
 func (l *layout) mayNeedEscapes() bool {
 	return l.form == asText || l.form == asString || l.form == asFields
 }
+
+// KeepsKeys reports whether Parse returns the very key that Format got. A MarshalText may lose something, such as the
+// case of a name. That of a byte array, such as a UUID, is trusted.
+func KeepsKeys(t reflect.Type) bool {
+	form := layoutOf(t).form
+	if form == asFields {
+		for field := range t.Fields() {
+			if !KeepsKeys(field.Type) {
+				return false
+			}
+		}
+	}
+	return form != asText || isByteArray(t)
+}

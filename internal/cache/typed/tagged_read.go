@@ -22,7 +22,15 @@ import (
 func (t *Tagged) Get(
 	ctx context.Context, key string, o readopt.Options,
 ) (*entries.Record, erased.Value, error) {
-	hit, answer := t.read(ctx, key, nil, o)
+	hit, answer := t.read(ctx, key, nil, nil, o)
+	return hit, answer.Value, answer.Err
+}
+
+// GetWithTags is Get for a caller that may know the item's tags. Finding them from the key's text means parsing it.
+func (t *Tagged) GetWithTags(
+	ctx context.Context, key string, known []string, o readopt.Options,
+) (*entries.Record, erased.Value, error) {
+	hit, answer := t.read(ctx, key, known, nil, o)
 	return hit, answer.Value, answer.Err
 }
 
@@ -35,7 +43,7 @@ func (t *Tagged) GetItem(
 	if load != nil && o.MayLoad() {
 		t.items.entry.LoaderInfo.NoteGetFunc()
 	}
-	hit, answer := t.read(ctx, key, load, o)
+	hit, answer := t.read(ctx, key, nil, load, o)
 	if hit != nil {
 		answer.Value, answer.Source = t.items.Reads.Values.Of(hit), readthrough.FromL1
 	}
@@ -51,10 +59,10 @@ func (t *Tagged) GetItem(
 //     the older copy.
 //  4. If a generation was stale, so is the answer.
 func (t *Tagged) read(
-	ctx context.Context, key string, load spec.KeyLoader, o readopt.Options,
+	ctx context.Context, key string, known []string, load spec.KeyLoader, o readopt.Options,
 ) (hit *entries.Record, answer readthrough.Result) {
 	p, reader := t.items.Reads, t.reader(o, load != nil)
-	var place tags.Place
+	place := tags.Place{Tags: known}
 	if err := t.index.LocateItem(ctx, key, reader, &place); err != nil {
 		if errors.Is(err, tags.ErrChanged) {
 			return nil, p.GetChanged(ctx, tags.Generation{}.Location(key), o, load)

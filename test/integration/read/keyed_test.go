@@ -7,9 +7,11 @@ import (
 	"maps"
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/nearcachetest"
@@ -169,4 +171,52 @@ func TestKeyedTagged(t *testing.T) {
 		}
 		Check(t, orders.InvalidateTag(ctx, "tenant:acme"))
 	}
+}
+
+// "ACME" and "acme" are one key. If a read took its tags from the former, InvalidateTag would miss the item.
+func TestTagsComeFromTheKeyThatTheTextNames(t *testing.T) {
+	type key struct {
+		Tenant caseless
+		Number int
+	}
+	Virtual(t, func(t *testing.T) {
+		ctx, client, source := t.Context(), Open(t, OptionsFor(StartMemory(t))), new(Versions)
+		config := cachetest.WithKeys[key](nearcache.Config[string]{Prefix: Prefix, Load: source.Load})
+		items, err := nearcache.NewTagged(client, config, func(k key) []string {
+			if k.Tenant != "acme" {
+				t.Errorf("the tags function got %v", k)
+			}
+			return []string{string(k.Tenant)}
+		})
+		Check(t, err)
+		for _, want := range []string{"0 acme:1", "1 acme:1"} {
+			if got, err := items.Get(ctx, key{"ACME", 1}); got != want {
+				t.Errorf("got %q, %v; want %q", got, err, want)
+			}
+			source.Now.Add(1)
+			Check(t, items.InvalidateTag(ctx, "acme"))
+		}
+	})
+}
+
+// This test is not parallel, because AllocsPerRun counts the allocations of all goroutines.
+func TestTagsAddNoAllocationToATypedHit(t *testing.T) {
+	VirtualAlone(t, func(t *testing.T) {
+		ctx, key, tags := t.Context(), orderID{"acme", 1}, []string{"acme"}
+		allocations := func(get func(context.Context, orderID, ...nearcache.ReadOption) (string, error)) float64 {
+			for range 3 {
+				_, err := get(ctx, key)
+				Check(t, err)
+				time.Sleep(time.Second)
+			}
+			return testing.AllocsPerRun(100, func() { _, _ = get(ctx, key) })
+		}
+		config := cachetest.WithKeys[orderID](nearcache.Config[string]{Prefix: Prefix, Load: Always("v")})
+		plain := NewCache(t, Open(t, OptionsFor(StartMemory(t))), config)
+		tagged, err := nearcache.NewTagged(Open(t, OptionsFor(StartMemory(t))), config, func(orderID) []string { return tags })
+		Check(t, err)
+		if with, without := allocations(tagged.Get), allocations(plain.Get); with > without {
+			t.Errorf("a hit allocates %v times with tags, and %v times without", with, without)
+		}
+	})
 }
