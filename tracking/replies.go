@@ -105,7 +105,7 @@ func asMap(value any) (map[string]any, error) {
 		for i := 0; i < len(value); i += 2 {
 			name, ok := value[i].(string)
 			if !ok {
-				return nil, fmt.Errorf("a map has a name that is no string: %s", excerpt(value[i]))
+				return nil, fmt.Errorf("a map has a name that is not a string: %s", excerpt(value[i]))
 			}
 			fields[name] = value[i+1]
 		}
