@@ -115,8 +115,8 @@ func (q *quoter) stalenessAndSpeed() string {
 // hit quotes the suites hit and features.
 func (q *quoter) hit() string {
 	const format = "- [A hit in L1](bench/RESULTS.md#hit) takes **%.0f ns** with a string key, and allocates nothing. " +
-		"[With a tag](bench/RESULTS.md#features), it takes %.1f× as long, without your tags function.\n"
-	return fmt.Sprintf(format, q.number(q.result("hit", nearName)), q.ratio("features", taggedHitRow))
+		"[With a tenant tag](bench/RESULTS.md#features), it takes %.1f× as long.\n"
+	return fmt.Sprintf(format, q.number(q.result("hit", nearName)), q.ratio("features", tenantHitRow))
 }
 
 // fixedRate quotes the suite rate for its lowest share of writes.

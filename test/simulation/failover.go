@@ -78,7 +78,7 @@ func (h *history) afterLosses(r *read, w *write) *write {
 			continue
 		}
 		// A write with a nested loader invalidates the input, and then the item that is computed from it. A failover
-		// between the two repeats only the first: see "Failovers" in docs/limits.md.
+		// between the two repeats only the first: see "Failovers" in docs/design/edge-cases.md.
 		computedItemIsSpared := h.nested && w.item.cache == 1 && l.ended.before(w.ended)
 		if computedItemIsSpared || !h.repeats(w, l) {
 			return nil

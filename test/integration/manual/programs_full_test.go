@@ -71,8 +71,8 @@ func programsOf(page, text string) (programs []program) {
 // snippetPages has, for each file in testdata, the pages whose Go blocks are compiled with that file.
 var snippetPages = map[string][]string{
 	"guide": {
-		"guide", "calls", "derived", "expiry", "keys", "loaders", "messages", "observability", "operations", "postgres",
-		"reads", "removing", "secrets", "servers", "values", "writes",
+		"guide", "calls", "derived", "expiry", "keys", "loaders", "messages", "mirrors", "observability", "operations",
+		"postgres", "reads", "removing", "secrets", "servers", "values", "writes",
 	},
 	"adopting": {"adopting", "drop-in", "modes"},
 }

@@ -13,7 +13,7 @@ import (
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-// The figures are those of docs/limits.md#sizes.
+// The figures are those of docs/design/edge-cases.md#sizes.
 func TestQueueAtItsLimit(t *testing.T) {
 	const limit, bytesPerKey = 500_000, 150
 	liveHeap := func() int64 {

@@ -10,7 +10,7 @@ import (
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
-// The figures are those of docs/limits.md#sizes.
+// The figures are those of docs/design/edge-cases.md#sizes.
 func TestRememberedInvalidationsAtTheirLimit(t *testing.T) {
 	const limit, bytesPerKey = 100_000, 200
 	liveHeap := func() int64 {

@@ -146,6 +146,7 @@ func TestHandlerChecksTheID(t *testing.T) {
 func logOutOnSecondNode(ctx context.Context, url string) {
 	firstBus, firstTelemetry, firstLogouts := bus, busTelemetry, logouts
 	check(openBus(must(clientOptions(url))))
+	check(traceBus())
 	check(announceLogout(ctx, "42"))
 	check(errors.Join(bus.Close(ctx), busTelemetry.Close()))
 	bus, busTelemetry, logouts = firstBus, firstTelemetry, firstLogouts
@@ -175,6 +176,7 @@ func TestWholeService(t *testing.T) {
 	check(start(t.Context(), "", url)) // the pool connects only for a query
 	orders = must(newOrders(loadPage))
 	check(openBus(must(clientOptions(url))))
+	check(traceBus())
 	go followLogouts()
 	must(orders.Get(t.Context(), "7:1"))
 	check(redis.Restart(t.Context()))

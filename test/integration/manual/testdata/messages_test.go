@@ -3,7 +3,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -17,8 +16,8 @@ func twoBuses(t *testing.T) (a, b *broadcast.Bus) {
 	url := "redis://" + redistest.Start(t, redistest.Config{}).Addr()
 	open := func() *broadcast.Bus {
 		check(openBus(must(clientOptions(url))))
-		opened, itsTelemetry := bus, busTelemetry
-		t.Cleanup(func() { check(errors.Join(opened.Close(ctx), itsTelemetry.Close())) })
+		opened := bus
+		t.Cleanup(func() { check(opened.Close(ctx)) })
 		return opened
 	}
 	return open(), open()
