@@ -30,7 +30,7 @@ const (
 	NoLoad     // the read only looks at what is cached; it comes with NoStore
 	Nested     // a loader or a Compute makes the read
 	ordered    // the read obeys a loadcall.Mark: it is nested, or follows a message or a session's token
-	inHandler  // that mark is a message's
+	InHandler  // a handler makes the read, or a Compute that runs for a handler alone
 	Recorded   // the read is an input of a derived value
 	Untracked  // Redis sends no invalidations for the cache
 	Closed     // the cache is closing
@@ -136,7 +136,7 @@ func flagsOf(mark loadcall.Mark, o Options) Flags {
 	case mark.IsEvent() && o.Flags&ForWrite != 0:
 		return 0 // a write compares with Redis anyway, so a handler that only writes waits for no fence
 	case mark.IsMessage:
-		return ordered | inHandler
+		return ordered | InHandler
 	case mark.IsEvent():
 		return ordered
 	case mark.Call.Inputs == nil:
@@ -159,7 +159,7 @@ func (q Query) Flags() Flags { return q.flags }
 func (q Query) IsOrdered() bool { return q.flags&ordered != 0 }
 
 // FollowsMessage reports whether a handler makes the read, and leaves its freshness to the message.
-func (q Query) FollowsMessage() bool { return q.flags&(inHandler|Bounded|BypassL1) == inHandler }
+func (q Query) FollowsMessage() bool { return q.flags&(InHandler|Bounded|BypassL1) == InHandler }
 
 // AsksRedis reports whether the read may use Redis.
 func (q Query) AsksRedis() bool { return q.flags&BypassRedis == 0 }
