@@ -1,4 +1,4 @@
-package nearcache_test
+package microbench_test
 
 import (
 	"context"

@@ -1,6 +1,6 @@
 //go:build unix
 
-package nearcache_test
+package microbench_test
 
 import (
 	"context"
