@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
@@ -145,6 +146,43 @@ func TestRedisGetsNoSecondKeyFromAnIndex(t *testing.T) {
 		Check(t, n.client.Close(ctx))
 		if commands.Load() == 0 {
 			t.Error("the test has seen no command of the index")
+		}
+	})
+}
+
+func TestIndexObeysTheBypassOfItsCache(t *testing.T) {
+	for name, tagged := range map[string]bool{"plain": false, "tagged": true} {
+		RunVirtual(t, name, func(t *testing.T) {
+			n := openIndexed(t, OptionsFor(StartMemory(t)), nearcache.Config[string]{}, tagged)
+			n = n.reopen(func(config *indexConfig) { config.NegativeTTL = time.Hour })
+			if _, err := n.Get(t.Context(), "cy"); !errors.Is(err, nearcache.ErrNotFound) {
+				t.Fatalf("before the insert: %v", err)
+			}
+			n.db.set("3", "cy")
+			n.items.SetBypass(nearcache.BypassL1 | nearcache.BypassRedis)
+			row, err := n.Get(t.Context(), "cy")
+			rows, batchErr := n.GetMany(t.Context(), []string{"cy"})
+			if row != "3 cy" || rows["cy"] != row {
+				t.Errorf("got %q, %v; and %q, %v", row, err, rows, batchErr)
+			}
+		})
+	}
+}
+
+func TestIndexKeepsABinaryItemKey(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		const id = "caf\xe9"
+		n := openIndexed(t, OptionsFor(StartMemory(t)), nearcache.Config[string]{Codec: nearcache.String()}, false)
+		n.db.set(id, "cy")
+		for range 3 {
+			row, err := n.Get(t.Context(), "cy")
+			rows, batchErr := n.GetMany(t.Context(), []string{"cy"})
+			if row != id+" cy" || rows["cy"] != row {
+				t.Fatalf("got %q, %v; and %q, %v", row, err, rows, batchErr)
+			}
+		}
+		if finds := n.db.takeFinds(); finds != 1 {
+			t.Errorf("%d calls of Find", finds)
 		}
 	})
 }
