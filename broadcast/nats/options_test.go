@@ -26,7 +26,7 @@ func TestOptionsRules(t *testing.T) {
 	for want, vary := range map[string]func(*JetStreamOptions){
 		"URLs is empty":         func(o *JetStreamOptions) { o.URLs = nil },
 		"Conn are both set":     func(o *JetStreamOptions) { o.Conn = &nats.Conn{} },
-		"no URL of a server":    func(o *JetStreamOptions) { o.URLs = []string{"http://user:hidden@host"} },
+		"invalid URL":           func(o *JetStreamOptions) { o.URLs = []string{"http://user:hidden@host"} },
 		`Prefix is "bus"`:       func(o *JetStreamOptions) { o.Prefix = "bus" },
 		`Prefix is "b*s."`:      func(o *JetStreamOptions) { o.Prefix = "b*s." },
 		`Stream is "a.b"`:       func(o *JetStreamOptions) { o.Stream = "a.b" },

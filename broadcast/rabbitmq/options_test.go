@@ -32,7 +32,7 @@ func TestOptionsRules(t *testing.T) {
 		want string
 	}{
 		"no URL":          {func(o *FanoutOptions) { o.URLs = nil }, "FanoutOptions.URLs is empty"},
-		"bad URL":         {func(o *FanoutOptions) { o.URLs = []string{"http://user:hidden@host"} }, "no AMQP URL"},
+		"bad URL":         {func(o *FanoutOptions) { o.URLs = []string{"http://user:hidden@host"} }, "invalid URL"},
 		"recovery":        {func(o *FanoutOptions) { o.Config.Recovery = &amqp.Recovery{} }, "Config.Recovery is set"},
 		"quick heartbeat": {func(o *FanoutOptions) { o.Config.Heartbeat = time.Millisecond }, "Config.Heartbeat is 1ms"},
 		"long prefix":     {func(o *FanoutOptions) { o.Prefix = strings.Repeat("x", 61) }, "Prefix is"},
