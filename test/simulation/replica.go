@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/lists"
@@ -33,12 +34,16 @@ func (w *world) readReplica(ctx context.Context, l *load, hidden map[item]replac
 	w.record(func(now moment) {
 		for i, last := range hidden {
 			l.rows[i] = last.old
-			lostTombstone := w.h.affected(everyNode, last.by.changed.at, now.at, flushRedis)
-			if !w.asksForPrimary || lostTombstone {
+			if w.h.excusesOldRow(last.by.changed.at, now.at) {
 				lists.Put(&l.behind, i, last.by)
 			}
 		}
 	})
+}
+
+// excusesOldRow reports whether a load may miss a commit: its loader never asks, or a flush has taken the tombstone.
+func (h *history) excusesOldRow(committed, read time.Duration) bool {
+	return !h.asksForPrimary || h.affected(everyNode, committed, read, flushRedis)
 }
 
 // mayBeWithinLag reports whether the cache may think that an item was written within SourceLag before a load. It then
