@@ -135,8 +135,8 @@ func (q *quoter) staleReads() string {
 // weakCases quotes the scenarios of the suites rate and tail that have the most writes.
 func (q *quoter) weakCases() string {
 	const format = "Two workloads gain little, or cost more. With %v, nearcache needs %s the CPU time of cache-aside. " +
-		"With [batches over a long tail of keys](bench/RESULTS.md#tail), it needs %s (rueidisaside: %s), " +
-		"or %s if the values have 2 KB instead of %d bytes.\n"
+		"If [most batches include a key that is not in memory](bench/RESULTS.md#tail), it needs %s, " +
+		"and rueidisaside %s. With larger values, nearcache needs %s (2 KB instead of %d bytes).\n"
 	manyWrites := rateScenarios[len(rateScenarios)-1]
 	return fmt.Sprintf(format, manyWrites, q.rateAgainstPlain(manyWrites),
 		q.tailAgainstPlain(smallBatches, nearName), q.tailAgainstPlain(smallBatches, asideName),
