@@ -56,6 +56,7 @@ var suites = []suite{
 	{"getmany", figures(getMany)},
 	{"invalidate", figures(invalidations)},
 	{"delete", figures(deletions)},
+	{"calls", figures(costlyCalls)},
 	{"caches", figures(manyCaches)},
 	{"memory", figures(memory)},
 	{"entries", figures(entries)},
