@@ -17,7 +17,7 @@ import (
 
 const period = 100 * ms
 
-// overload returns once the node counts as overloaded. That lasts until the test ends.
+// overload makes a timer late in each period, until the test ends. It returns after some periods.
 func (n *node) overload(t *testing.T) {
 	t.Helper()
 	every(t, period, n.wakeLate)
