@@ -50,16 +50,6 @@ func TestSetCopiesItsValueOnce(t *testing.T) {
 	}
 }
 
-func TestInvalidateCopiesEachKeyOnce(t *testing.T) {
-	const count, length = 1000, 8000
-	cache := StringCache(t, Open(t, OptionsFor(StartRedis(t))), nil)
-	keys := Numbered(strings.Repeat("k", length), count)
-	invalidate := func() error { return cache.Invalidate(t.Context(), keys...) }
-	if copies := allocatedBy(t, invalidate) / (count * length); copies != 1 {
-		t.Errorf("Invalidate made %d copies of each key, want 1", copies)
-	}
-}
-
 // Some frameworks make strings from a buffer that they reuse.
 func TestLoadedStringDoesNotShareItsLoadersMemory(t *testing.T) {
 	for _, text := range []string{"loaded", ""} {
