@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readopt"
-	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
+	"github.com/go-nearcache/nearcache/internal/causal"
 )
 
 // A ReadOption changes one read: [Fresh], [MaxStaleness], [NoLoad], or a constant of [Bypass].
@@ -30,7 +30,7 @@ func (d stalenessOption) apply(o readopt.Options) readopt.Options {
 // Fresh makes a read linearizable with respect to the Redis server that owns its key. The read returns no value that
 // had been overwritten when it began. It costs two small round trips, shared by all concurrent reads. L1 still serves
 // an unchanged value.
-func Fresh() ReadOption { return stalenessOption(readpolicy.Fresh) }
+func Fresh() ReadOption { return stalenessOption(causal.Fresh) }
 
 // MaxStaleness replaces Options.MaxStaleness for one read. Zero or less means Fresh.
 func MaxStaleness(d time.Duration) ReadOption {

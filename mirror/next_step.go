@@ -98,7 +98,7 @@ func (m *mirror) judgeCovered(q *query, s state) verdict {
 	if q.inputs != nil {
 		placedAfter = max(placedAfter, c.flushed)
 	}
-	// After its own fence, a Fresh read accepts a watermark equal to its start: see readpolicy.Fresh.
+	// After its own fence, a Fresh read accepts a watermark equal to its start: see causal.Fresh.
 	hasPushes := c.pushed >= q.notBefore || q.fenced && c.pushed >= q.began
 	hasSlotMoves := c.placed >= q.notBefore && c.placed > min(placedAfter, q.began)
 	if hasPushes && hasSlotMoves {

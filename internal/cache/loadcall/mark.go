@@ -3,7 +3,6 @@ package loadcall
 import (
 	"context"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/causal"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -23,7 +22,7 @@ func (m Mark) IsEvent() bool { return m.IsSet && m.Call == nil }
 func MarkOf(ctx context.Context) Mark {
 	switch found := causal.Of(ctx).(type) {
 	case *causal.Event:
-		return Mark{IsSet: true, IsMessage: !found.OfSession, NotBefore: localcache.At(found.At).Add(-readpolicy.Fresh)}
+		return Mark{IsSet: true, IsMessage: !found.OfSession, NotBefore: localcache.At(found.At).Add(-causal.Fresh)}
 	case *Call:
 		if !found.ended.Load() {
 			return Mark{IsSet: true, NotBefore: found.NotBefore, Call: found}
