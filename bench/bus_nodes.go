@@ -13,7 +13,6 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/internal/background"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 
@@ -108,8 +107,8 @@ func (n rueidisPubSub) command(payload []byte) rueidis.Completed {
 }
 
 func (n rueidisPubSub) subscribe(ctx context.Context, handle func(int)) error {
-	confirmed, ended := background.NewSignal(), make(chan error, 1)
-	ctx = rueidis.WithOnSubscriptionHook(context.WithoutCancel(ctx), func(rueidis.PubSubSubscription) { confirmed.Give() })
+	confirmed, ended := make(chan struct{}, 1), make(chan error, 1)
+	ctx = rueidis.WithOnSubscriptionHook(context.WithoutCancel(ctx), func(rueidis.PubSubSubscription) { wake(confirmed) })
 	go func() {
 		command := n.client.B().Subscribe().Channel(n.channel).Build()
 		ended <- n.client.Receive(ctx, command, func(m rueidis.PubSubMessage) { handle(len(m.Message)) })

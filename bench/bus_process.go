@@ -12,8 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/go-nearcache/nearcache/internal/background"
 )
 
 // busVariable is the environment variable that makes this program call serveBus. Its value is a library's id, "@" and
@@ -48,8 +46,8 @@ type busCost struct {
 // A busFleet is one publishing node and the subscribing nodes of one library.
 type busFleet struct {
 	publisher busNode
-	missing   atomic.Int64      // payload bytes of the current burst that have yet to reach a handler
-	delivered background.Signal // no byte is missing
+	missing   atomic.Int64  // payload bytes of the current burst that have yet to reach a handler
+	delivered chan struct{} // no byte is missing
 }
 
 // serveBus runs the turns of one library.
@@ -64,7 +62,7 @@ func serveBus(ctx context.Context) error {
 	runtime.KeepAlive(bytes.Clone(ballast)) // grow the heap now, so that no turn pays for its page faults
 	runtime.GC()
 
-	fleet := &busFleet{delivered: background.NewSignal()}
+	fleet := &busFleet{delivered: make(chan struct{}, 1)}
 	topic := fmt.Sprint("events-", os.Getpid())
 	for i := range 1 + busSubscribers {
 		node, err := busLibraries[at].open(address, topic)
@@ -83,7 +81,7 @@ func serveBus(ctx context.Context) error {
 
 func (f *busFleet) receive(size int) {
 	if f.missing.Add(-int64(size)) == 0 {
-		f.delivered.Give()
+		wake(f.delivered)
 	}
 }
 
@@ -140,5 +138,14 @@ func (f *busFleet) burst(publishers int, payload []byte) error {
 		return nil
 	case <-time.After(time.Minute):
 		return fmt.Errorf("%d deliveries are missing after a minute", f.missing.Load()/int64(len(payload)))
+	}
+}
+
+// wake signals a channel of capacity 1 without blocking. This file cannot use background.Signal, because
+// scripts/bench-against also compiles it in older trees, where that package has another path.
+func wake(receiver chan<- struct{}) {
+	select {
+	case receiver <- struct{}{}:
+	default:
 	}
 }
