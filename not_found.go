@@ -8,10 +8,10 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/usercode"
+	"github.com/go-nearcache/nearcache/internal/base/background"
+	"github.com/go-nearcache/nearcache/internal/base/errs"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
+	"github.com/go-nearcache/nearcache/internal/base/usercode"
 )
 
 // An error that matches ErrNotFound may be cached as a not-found result, so a failure must never match it. This file

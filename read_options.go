@@ -3,8 +3,8 @@ package nearcache
 import (
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/base/causal"
 	"github.com/go-nearcache/nearcache/internal/cache/readopt"
-	"github.com/go-nearcache/nearcache/internal/causal"
 )
 
 // A ReadOption changes one read: [Fresh], [MaxStaleness], [NoLoad], or a constant of [Bypass].

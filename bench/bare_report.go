@@ -3,7 +3,7 @@ package main
 import (
 	"fmt"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 // An entrant is a contender, and its turns in one scenario.

@@ -11,7 +11,7 @@ import (
 
 	_ "github.com/viccon/sturdyc" // keeps the version in go.mod, for the generated service
 
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/testenv/sampleservice"
 )

@@ -17,7 +17,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 

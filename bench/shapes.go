@@ -12,9 +12,9 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/compress"
-	"github.com/go-nearcache/nearcache/internal/erased"
-	"github.com/go-nearcache/nearcache/internal/heapsize"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/values/erased"
+	"github.com/go-nearcache/nearcache/internal/values/heapsize"
 )
 
 const shapesBudget = 16 << 20

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 // These are the published parameters of Twitter's cluster 24: see README.md.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 func wantAbout(t *testing.T, what string, got, want, tolerance float64) {

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 )
 
 // A Network connects the buses of one process without a broker. Use it in tests, and in programs that run as a single

@@ -9,8 +9,8 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/buffers"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
-	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/receipt"
+	"github.com/go-nearcache/nearcache/internal/base/background"
+	"github.com/go-nearcache/nearcache/internal/base/receipt"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 

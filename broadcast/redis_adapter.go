@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/redisbus"
-	"github.com/go-nearcache/nearcache/internal/usercode"
+	"github.com/go-nearcache/nearcache/internal/base/usercode"
 )
 
 // A redisAdapter makes a transport of package redisbus a [Transport], a [Fencer] and a [Limiter]. That package cannot

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/receipt"
+	"github.com/go-nearcache/nearcache/internal/base/receipt"
 	"github.com/go-nearcache/nearcache/telemetry"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/go-nearcache/nearcache/internal/usercode"
+	"github.com/go-nearcache/nearcache/internal/base/usercode"
 )
 
 // A guardedTransport wraps a Transport from another package. It turns a panic or runtime.Goexit in that transport into

@@ -4,10 +4,10 @@ import (
 	"context"
 	"reflect"
 
-	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/cache/readview"
 	"github.com/go-nearcache/nearcache/internal/ctxvalue"
-	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/values/erased"
+	"github.com/go-nearcache/nearcache/internal/values/keycodec"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/goredis"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
-	"github.com/go-nearcache/nearcache/internal/redis/rueidismsg"
+	"github.com/go-nearcache/nearcache/internal/wire/rueidismsg"
 )
 
 func TestThisVersionPassesTheSelfTest(t *testing.T) {

@@ -3,7 +3,7 @@ package mirror
 import (
 	"testing"
 
-	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/internal/wire/topology"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

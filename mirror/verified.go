@@ -3,8 +3,8 @@ package mirror
 import (
 	"strings"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
+	"github.com/go-nearcache/nearcache/internal/wire/topology"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 

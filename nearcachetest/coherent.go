@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 )
 
 // EventuallyCoherent polls the key on each node until all nodes return want in the same round. It ends the test if that

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 )
 
 // A connection is one proxied connection: a net.Pipe to the client, and a connection to the server. In each direction,

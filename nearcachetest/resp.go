@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/go-nearcache/nearcache/internal/redis/resp"
+	"github.com/go-nearcache/nearcache/internal/wire/resp"
 )
 
 // A Push is an invalidation message. It names the keys that one iteration of the server's event loop has changed under

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 )
 
 // AssertNotStalerThan starts to poll the key on each node, until Stop or the end of the test. Meanwhile the test writes

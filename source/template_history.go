@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/relay"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
+	"github.com/go-nearcache/nearcache/internal/base/relay"
 )
 
 // A templateHistory remembers the last templates of each open cache. A cache that never had one may be invalidated in

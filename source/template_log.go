@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"strings"
 
-	"github.com/go-nearcache/nearcache/internal/relay"
+	"github.com/go-nearcache/nearcache/internal/base/relay"
 )
 
 // causeMarks are the reasons for which the database invalidates a whole template although no trigger has fired. It

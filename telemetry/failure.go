@@ -11,9 +11,9 @@ import (
 
 	semconv "go.opentelemetry.io/otel/semconv/v1.39.0"
 
-	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/redis/dial"
-	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/internal/base/errs"
+	"github.com/go-nearcache/nearcache/internal/wire/dial"
+	"github.com/go-nearcache/nearcache/internal/wire/secret"
 )
 
 // classify returns the error.type to record for err. For nil it returns the zero failure, which means success.

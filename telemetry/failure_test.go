@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/internal/wire/secret"
 )
 
 // FuzzStatusCode feeds it what servers, scripts and proxies may send as an error. Its result names a series: it must be a short

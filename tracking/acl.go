@@ -1,6 +1,6 @@
 package tracking
 
-import "github.com/go-nearcache/nearcache/internal/redis/reply"
+import "github.com/go-nearcache/nearcache/internal/wire/reply"
 
 // aclStep is the command that shows whether the user may read the tracked keys.
 const aclStep = "MGET"

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
 
 // While a cluster slot migrates, a cached not-found result can become stale without a push:

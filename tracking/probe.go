@@ -13,10 +13,10 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/probe"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/wire/keyslot"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
 
 // Probe verifies that writes under prefix cause invalidations. It opens its own tracking connection, sets and deletes a

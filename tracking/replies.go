@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/go-nearcache/nearcache/internal/redis/resp"
+	"github.com/go-nearcache/nearcache/internal/wire/resp"
 )
 
 // The parsers in this file take a reply as rueidis decodes it: string, int64, float64, bool, error, []any,

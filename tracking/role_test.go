@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+	"github.com/go-nearcache/nearcache/internal/wire/conn"
 )
 
 // An ordinaryServer refuses ROLE and INFO. Like Redis, it answers HELLO even while it is busy.

@@ -1,7 +1,7 @@
 package tracking
 
 import (
-	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
+	"github.com/go-nearcache/nearcache/internal/wire/keyslot"
 )
 
 // Slot returns the cluster slot of a key, which may be given in parts. It uses the CRC16 of the hash tag, or of the

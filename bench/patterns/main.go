@@ -22,7 +22,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 // A run has two parts.

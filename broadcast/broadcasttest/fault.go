@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 // A Fault describes the running scenario to the function that injects a fault for [RunFault].

@@ -14,7 +14,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/internal/listen"
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 )
 
 // fanout implements [broadcast.Transport] with one fanout exchange for each topic and one durable queue for each node.

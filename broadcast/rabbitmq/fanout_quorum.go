@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 )
 
 // A node needs a quorum queue in a RabbitMQ 4 cluster. A classic queue lives on one broker. While that broker is down,

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
+	"github.com/go-nearcache/nearcache/internal/base/background"
+	"github.com/go-nearcache/nearcache/internal/values/keycodec"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 

@@ -22,7 +22,7 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/internal/wire/secret"
 )
 
 // Exit codes.

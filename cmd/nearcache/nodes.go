@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/internal/wire/secret"
 )
 
 // A node is a service that has mounted nearcache.InspectHandler.

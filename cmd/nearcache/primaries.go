@@ -11,10 +11,10 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/dial"
-	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
-	"github.com/go-nearcache/nearcache/internal/redis/secret"
+	"github.com/go-nearcache/nearcache/internal/wire/dial"
+	"github.com/go-nearcache/nearcache/internal/wire/keyslot"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
+	"github.com/go-nearcache/nearcache/internal/wire/secret"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 

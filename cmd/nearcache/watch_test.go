@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/values/keycodec"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 

@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"unsafe"
 
-	"github.com/go-nearcache/nearcache/internal/heapsize"
+	"github.com/go-nearcache/nearcache/internal/values/heapsize"
 )
 
 // MayHoldTransaction reports whether a value is a transaction or a session, or points to a struct with one in a field,

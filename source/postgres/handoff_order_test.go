@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	internal "github.com/go-nearcache/nearcache/internal/relay"
+	internal "github.com/go-nearcache/nearcache/internal/base/relay"
 )
 
 var (

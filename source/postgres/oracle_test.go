@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	internal "github.com/go-nearcache/nearcache/internal/relay"
+	internal "github.com/go-nearcache/nearcache/internal/base/relay"
 )
 
 var orderSeeds = flag.Uint64("order-seeds", 1, "how many schedules each variant of TestOrderUnderRandomSchedules runs")

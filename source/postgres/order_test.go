@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	internal "github.com/go-nearcache/nearcache/internal/relay"
+	internal "github.com/go-nearcache/nearcache/internal/base/relay"
 )
 
 // drain delivers until the outbox is empty.

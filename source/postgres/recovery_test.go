@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/go-nearcache/nearcache"
+	internal "github.com/go-nearcache/nearcache/internal/base/relay"
 	"github.com/go-nearcache/nearcache/internal/extension"
-	internal "github.com/go-nearcache/nearcache/internal/relay"
 	"github.com/go-nearcache/nearcache/source"
 	"github.com/go-nearcache/nearcache/source/postgres"
 )

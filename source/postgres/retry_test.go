@@ -13,7 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
-	internal "github.com/go-nearcache/nearcache/internal/relay"
+	internal "github.com/go-nearcache/nearcache/internal/base/relay"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/source"
 )

@@ -14,7 +14,7 @@ const module = "github.com/go-nearcache/nearcache"
 
 var (
 	// machinery matches the symbols that no package of a user needs to compile.
-	machinery = regexp.MustCompile(`ristretto|nearcache/(tracking|internal/(redis|cache/(inflight|loadcall|predict|node|deps|refresh)))`)
+	machinery = regexp.MustCompile(`ristretto|nearcache/(tracking|internal/(redis|wire|reads/(inflight|loadcall|predict|deps)|cache/(node|refresh)))`)
 
 	// setUp matches the symbols that only a package needs which opens a client or makes a cache. HashTrieMap is sync.Map.
 	setUp = regexp.MustCompile(`HashTrieMap|nearcache/(localcache\.\(|broadcast|telemetry)`)

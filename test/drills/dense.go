@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
+	"github.com/go-nearcache/nearcache/internal/wire/keyslot"
 )
 
 // This file has what the dense events add. A node needs a moment to learn a new topology and to open a new primary. A

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 )
 
 // A distantConn delivers each write after a delay. Unlike a site's lag, the delay does not block the writer, so the round

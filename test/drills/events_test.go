@@ -4,8 +4,8 @@ import (
 	"context"
 	"testing"
 
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 

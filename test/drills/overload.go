@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/background"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 	"github.com/go-nearcache/nearcache/test/chaos/internal/rig"
 )
 

@@ -10,7 +10,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 // A way's margin is the highest share of its limit that a warm node may use, and still recover within marginLimit. All

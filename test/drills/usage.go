@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/background"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 // usage is what a client holds and does while it gets no calls.

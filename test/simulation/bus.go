@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 )
 
 // A busRoute is one node's connection to the broker. It can lag, freeze and be cut, and it keeps the order of frames, gaps and fences.

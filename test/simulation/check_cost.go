@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 const (

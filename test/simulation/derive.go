@@ -8,7 +8,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 )
 
 // maxLevel is the deepest chain of derived values. Level 1 reads a cache or the mirror, level 2 another derived cache, and level 3 its own cache.

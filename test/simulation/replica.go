@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 // With SourceLag, the source has a replica that shows each commit late. A loader that never asks always reads it, and

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 )
 
 // This file has the two rules of stamps: a loaded value is not old after a restart from a snapshot, and it lacks no

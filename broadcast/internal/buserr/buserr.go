@@ -5,7 +5,7 @@ package buserr
 import (
 	"errors"
 
-	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/base/errs"
 )
 
 // These are the errors of the same names in package broadcast.

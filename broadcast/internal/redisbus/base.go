@@ -12,10 +12,10 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
-	"github.com/go-nearcache/nearcache/internal/redis/dial"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
-	"github.com/go-nearcache/nearcache/internal/redis/secret"
-	"github.com/go-nearcache/nearcache/internal/usercode"
+	"github.com/go-nearcache/nearcache/internal/base/usercode"
+	"github.com/go-nearcache/nearcache/internal/wire/dial"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
+	"github.com/go-nearcache/nearcache/internal/wire/secret"
 )
 
 const (

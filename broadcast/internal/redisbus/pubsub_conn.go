@@ -16,10 +16,10 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
-	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redis/dial"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
-	"github.com/go-nearcache/nearcache/internal/redis/resp"
+	"github.com/go-nearcache/nearcache/internal/base/background"
+	"github.com/go-nearcache/nearcache/internal/wire/dial"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
+	"github.com/go-nearcache/nearcache/internal/wire/resp"
 )
 
 var (

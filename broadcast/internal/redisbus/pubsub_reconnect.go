@@ -3,7 +3,7 @@ package redisbus
 import (
 	"errors"
 
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 )
 
 var errDemoted = errors.New("broadcast: the server has become a replica, which forwards no messages to the primary")

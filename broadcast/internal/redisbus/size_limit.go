@@ -6,7 +6,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
 	"github.com/go-nearcache/nearcache/broadcast/internal/plumbing"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
 
 // sizeLimit remembers that Redis refused a frame as larger than proto-max-bulk-len, so that the bus does not send

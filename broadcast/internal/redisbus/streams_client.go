@@ -6,10 +6,10 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
-	"github.com/go-nearcache/nearcache/internal/redis/connector"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
-	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/internal/wire/conn"
+	"github.com/go-nearcache/nearcache/internal/wire/connector"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
+	"github.com/go-nearcache/nearcache/internal/wire/topology"
 )
 
 // A commander is the part of rueidis.Client that the Streams transport uses.

@@ -7,9 +7,9 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/broadcast/internal/buserr"
-	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
-	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/internal/base/background"
+	"github.com/go-nearcache/nearcache/internal/wire/conn"
+	"github.com/go-nearcache/nearcache/internal/wire/topology"
 )
 
 // Fence implements [Transport]. It reads the topic's stream to its end, together with the counters that reveal a loss.

@@ -1,7 +1,7 @@
 package failsafe
 
 import (
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/go-nearcache/nearcache/internal/usercode"
+	"github.com/go-nearcache/nearcache/internal/base/usercode"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 // siblings holds the open links of this process. A Bus does not receive its own messages, so clients that share a Bus

@@ -1,6 +1,6 @@
 package peers
 
-import "github.com/go-nearcache/nearcache/internal/lists"
+import "github.com/go-nearcache/nearcache/internal/base/lists"
 
 // maxWriters is the size of each of the two maps of writers. The maps need a limit, because a node gets a new ID on the
 // bus at each start.

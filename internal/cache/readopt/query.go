@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
-	"github.com/go-nearcache/nearcache/internal/causal"
-	"github.com/go-nearcache/nearcache/internal/settings"
+	"github.com/go-nearcache/nearcache/internal/base/causal"
+	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
+	"github.com/go-nearcache/nearcache/internal/redis/settings"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

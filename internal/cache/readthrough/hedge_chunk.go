@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/flight"
 	"github.com/go-nearcache/nearcache/localcache"
 )

@@ -5,7 +5,7 @@
 package readview
 
 import (
-	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/values/erased"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

@@ -5,11 +5,11 @@ import (
 	"context"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
-	"github.com/go-nearcache/nearcache/internal/reqctx"
+	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
+	"github.com/go-nearcache/nearcache/internal/values/reqctx"
 )
 
 // A Reloader refreshes the items of a cache with its loader.

@@ -5,9 +5,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/usercode"
+	"github.com/go-nearcache/nearcache/internal/base/errs"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
+	"github.com/go-nearcache/nearcache/internal/base/usercode"
 )
 
 // DeleteInvalid finds the keys that Delete would reject, and returns an ErrInvalidKey for each. The result is nil for

@@ -5,11 +5,11 @@ import (
 	"context"
 	"slices"
 
-	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/background"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 	"github.com/go-nearcache/nearcache/internal/redis/order"
 	"github.com/go-nearcache/nearcache/internal/redis/pending"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
 
 // This file lets a write wait for this node's earlier writes of its keys, which order.go lists. A deletion waits only

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/keyslot"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
+	"github.com/go-nearcache/nearcache/internal/wire/keyslot"
 )
 
 // A Node numbers a member of a cluster. The number is also its epoch, so a successor needs a higher one.

@@ -4,7 +4,7 @@ import (
 	"bufio"
 	"errors"
 
-	"github.com/go-nearcache/nearcache/internal/redis/resp"
+	"github.com/go-nearcache/nearcache/internal/wire/resp"
 )
 
 // A connection is the server's state for one client connection. Server.mu guards the fields that change.

@@ -6,9 +6,9 @@ import (
 	"testing/synctest"
 
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
 
 func mustDo(t *testing.T, s *memory.Server, name string, args ...string) any {

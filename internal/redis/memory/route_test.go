@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
-	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+	"github.com/go-nearcache/nearcache/internal/wire/resp"
 )
 
 // A rawClient speaks RESP itself, so that a test sees when each message arrives.

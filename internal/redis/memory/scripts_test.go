@@ -14,7 +14,7 @@ import (
 
 func TestEveryScriptIsImitated(t *testing.T) {
 	t.Parallel()
-	file, err := parser.ParseFile(token.NewFileSet(), "../../redis/lua/lua.go", nil, 0)
+	file, err := parser.ParseFile(token.NewFileSet(), "../../wire/lua/lua.go", nil, 0)
 	testutil.Check(t, err)
 	var texts []string
 	for node := range ast.Preorder(file) {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 // A pendingMarker is a lease or a lock that nobody holds, but that may be in Redis, for example after a timeout. It is

@@ -3,8 +3,8 @@
 package probe
 
 import (
-	"github.com/go-nearcache/nearcache/internal/redis/lua"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/wire/lua"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
 
 // Send sends commands in one round trip on one connection, and returns an error or nil for each.

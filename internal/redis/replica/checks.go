@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
 
 // Checks detects a replica whose data may differ from its primary's. Such a replica misses invalidations: it pushes

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/internal/wire/topology"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/base/errs"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/redis/lua"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/wire/lua"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
 
 // RecheckRefusals tests whether the server still refuses operations, if no request has done so lately. Without it, a

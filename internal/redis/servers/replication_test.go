@@ -3,7 +3,7 @@ package servers
 import (
 	"testing"
 
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
 
 func TestTheSlowestReplicaCounts(t *testing.T) {

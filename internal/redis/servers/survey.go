@@ -8,10 +8,10 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
-	"github.com/go-nearcache/nearcache/internal/redis/topology"
+	"github.com/go-nearcache/nearcache/internal/base/errs"
+	"github.com/go-nearcache/nearcache/internal/wire/conn"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
+	"github.com/go-nearcache/nearcache/internal/wire/topology"
 	"github.com/go-nearcache/nearcache/tracking"
 )
 

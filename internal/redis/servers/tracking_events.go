@@ -4,10 +4,10 @@ import (
 	"errors"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redis/conn"
-	"github.com/go-nearcache/nearcache/internal/redis/dial"
-	"github.com/go-nearcache/nearcache/internal/redis/topology"
-	"github.com/go-nearcache/nearcache/internal/starvation"
+	"github.com/go-nearcache/nearcache/internal/base/starvation"
+	"github.com/go-nearcache/nearcache/internal/wire/conn"
+	"github.com/go-nearcache/nearcache/internal/wire/dial"
+	"github.com/go-nearcache/nearcache/internal/wire/topology"
 	"github.com/go-nearcache/nearcache/localcache"
 	"github.com/go-nearcache/nearcache/tracking"
 )

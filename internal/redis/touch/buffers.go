@@ -4,9 +4,9 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/base/usercode"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
-	"github.com/go-nearcache/nearcache/internal/usercode"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
 
 // buffersDisplaceData reports whether client buffers take a fifth of a nearly full server's memory, which is twice the

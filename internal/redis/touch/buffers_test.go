@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
 
 func TestOnlyLargeBuffersOfAFullServerDisplaceData(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"iter"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 // ByText gives a cache with typed keys the reads and writes of a Cache. They panic for a text that is no K.

@@ -6,8 +6,8 @@ import (
 	"reflect"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
+	"github.com/go-nearcache/nearcache/internal/values/keycodec"
 )
 
 // Items are the calls that most tests need of a Cache, a Tagged or a [ByText].

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
-	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/internal/testenv/forward"
+	"github.com/go-nearcache/nearcache/internal/wire/resp"
 )
 
 // A Proxy is a network between nodes and a server that a test can disturb. It recognizes invalidation links by the CLIENT TRACKING that they

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/background"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 // ClusterSlots is the number of slots of every cluster.

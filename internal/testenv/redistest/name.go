@@ -3,7 +3,7 @@ package redistest
 import (
 	"testing"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 	"github.com/go-nearcache/nearcache/internal/testenv/forward"
 )
 

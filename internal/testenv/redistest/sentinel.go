@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 // SentinelMaster is the name by which the sentinels of a [Sentinel] know their primary.

@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
-	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	"github.com/go-nearcache/nearcache/internal/testenv/forward"
+	"github.com/go-nearcache/nearcache/internal/wire/resp"
 )
 
 // refused is taken from the services' documentation. A name without a subcommand stands for all subcommands.

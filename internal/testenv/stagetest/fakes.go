@@ -7,10 +7,10 @@ import (
 	"reflect"
 	"sync"
 
+	"github.com/go-nearcache/nearcache/internal/base/errs"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
-	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
-	"github.com/go-nearcache/nearcache/internal/erased"
-	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/values/erased"
+	"github.com/go-nearcache/nearcache/internal/values/valuecodec"
 )
 
 // A Loader is a spec.KeyLoader of strings.

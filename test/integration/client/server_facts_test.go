@@ -11,9 +11,9 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
 
 // Each write creates a key, so DBSIZE counts the executed writes. If the server has I/O threads, they must take part.

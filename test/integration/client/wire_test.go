@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/redis/resp"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/wire/resp"
 )
 
 // wire is a connection to a server without a client library in between: what the server sends, in the order in which it sends it.

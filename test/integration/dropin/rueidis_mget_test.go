@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/dropin"
-	"github.com/go-nearcache/nearcache/internal/cache/rueidisclient"
+	"github.com/go-nearcache/nearcache/internal/dropin"
+	"github.com/go-nearcache/nearcache/internal/dropin/rueidisclient"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 

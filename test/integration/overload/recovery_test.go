@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 

@@ -12,7 +12,7 @@ import (
 	"weak"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/lists"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
-	"github.com/go-nearcache/nearcache/internal/redis/resp"
+	"github.com/go-nearcache/nearcache/internal/wire/resp"
 )
 
 // sleep ends early when the test does.

@@ -13,7 +13,7 @@ import (
 	"go.opentelemetry.io/otel/baggage"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redis/dial"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
+	"github.com/go-nearcache/nearcache/internal/wire/dial"
 )
 
 // A discovered server has a certificate for 127.0.0.1 only.

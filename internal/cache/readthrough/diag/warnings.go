@@ -4,7 +4,7 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/go-nearcache/nearcache/internal/usercode"
+	"github.com/go-nearcache/nearcache/internal/base/usercode"
 )
 
 // A Mistake is a probable mistake of the program, of which each cache warns at most once. The call still succeeds,

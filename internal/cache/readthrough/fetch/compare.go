@@ -3,7 +3,7 @@ package fetch
 import (
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/reads/inflight"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 )

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/go-nearcache/nearcache/internal/base/errs"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
-	"github.com/go-nearcache/nearcache/internal/erased"
-	"github.com/go-nearcache/nearcache/internal/errs"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/values/erased"
 )
 
 // Interpret decodes a flight's reply and sets its next step. The returned outcome is valid if that step is Finish. A

@@ -7,13 +7,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/expiry"
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
-	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
-	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/reads/expiry"
+	"github.com/go-nearcache/nearcache/internal/reads/inflight"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
+	"github.com/go-nearcache/nearcache/internal/values/erased"
+	"github.com/go-nearcache/nearcache/internal/values/valuecodec"
 )
 
 // A Fetch is the part of a flight that deals with Redis's reply: the server, what it holds, and what follows from that.

@@ -3,14 +3,14 @@ package fetch
 import (
 	"context"
 
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
-	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
-	"github.com/go-nearcache/nearcache/internal/cache/predict"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/diag"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+	"github.com/go-nearcache/nearcache/internal/reads/inflight"
+	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
+	"github.com/go-nearcache/nearcache/internal/reads/predict"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"

@@ -2,9 +2,9 @@ package fetch
 
 import (
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
-	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
-	"github.com/go-nearcache/nearcache/internal/erased"
-	"github.com/go-nearcache/nearcache/internal/readonly"
+	"github.com/go-nearcache/nearcache/internal/values/erased"
+	"github.com/go-nearcache/nearcache/internal/values/readonly"
+	"github.com/go-nearcache/nearcache/internal/values/valuecodec"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

@@ -3,7 +3,7 @@ package fetch
 import (
 	"slices"
 
-	"github.com/go-nearcache/nearcache/internal/cache/inflight"
+	"github.com/go-nearcache/nearcache/internal/reads/inflight"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 

@@ -7,7 +7,9 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
+	"github.com/go-nearcache/nearcache/internal/base/errs"
+	"github.com/go-nearcache/nearcache/internal/base/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/base/usercode"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/diag"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
@@ -16,11 +18,9 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
-	"github.com/go-nearcache/nearcache/internal/errs"
-	"github.com/go-nearcache/nearcache/internal/ratelimit"
+	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
-	"github.com/go-nearcache/nearcache/internal/reqctx"
-	"github.com/go-nearcache/nearcache/internal/usercode"
+	"github.com/go-nearcache/nearcache/internal/values/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

@@ -3,10 +3,10 @@ package flight
 import (
 	"slices"
 
+	"github.com/go-nearcache/nearcache/internal/base/errs"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/diag"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
-	"github.com/go-nearcache/nearcache/internal/errs"
 )
 
 // A transaction may see uncommitted rows, or an old snapshot. So without Config.CacheInTransaction, only its own reader

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/go-nearcache/nearcache/internal/background"
-	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
+	"github.com/go-nearcache/nearcache/internal/base/background"
+	"github.com/go-nearcache/nearcache/internal/base/errs"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/diag"
-	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 )
 
 // mayConcernOneKey reports whether an error of LoadMany may only mean that one key was not found. LoadMany may have

@@ -3,7 +3,7 @@ package plan
 import (
 	"context"
 
-	"github.com/go-nearcache/nearcache/internal/reqctx"
+	"github.com/go-nearcache/nearcache/internal/values/reqctx"
 )
 
 // A Loan has the values of a caller's context, in a form that other goroutines may use. It creates that form on first

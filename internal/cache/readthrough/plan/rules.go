@@ -3,7 +3,7 @@ package plan
 import (
 	"errors"
 
-	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/base/errs"
 )
 
 // Rules are all that the steps of a miss may know about a strategy.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/erased"
+	"github.com/go-nearcache/nearcache/internal/values/erased"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/expiry"
-	"github.com/go-nearcache/nearcache/internal/cache/keycodec"
-	"github.com/go-nearcache/nearcache/internal/cache/loadcall"
-	"github.com/go-nearcache/nearcache/internal/cache/valuecodec"
+	"github.com/go-nearcache/nearcache/internal/reads/expiry"
+	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
-	"github.com/go-nearcache/nearcache/internal/settings"
+	"github.com/go-nearcache/nearcache/internal/redis/settings"
+	"github.com/go-nearcache/nearcache/internal/values/keycodec"
+	"github.com/go-nearcache/nearcache/internal/values/valuecodec"
 )
 
 // A Spec describes one cache to the stages of a miss. It does not change after the first read. The root package's

@@ -3,9 +3,9 @@ package store
 import (
 	"maps"
 
-	"github.com/go-nearcache/nearcache/internal/cache/expiry"
+	"github.com/go-nearcache/nearcache/internal/base/errs"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/diag"
-	"github.com/go-nearcache/nearcache/internal/errs"
+	"github.com/go-nearcache/nearcache/internal/reads/expiry"
 )
 
 // TakeTTLLimits gives each attempt the limit that the loader has set for its key, and warns of probable mistakes.

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/fetch"
-	"github.com/go-nearcache/nearcache/internal/redis/reply"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
+	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
 
 // A Step is what an attempt does after its try for a lease.

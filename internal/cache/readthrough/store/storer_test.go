@@ -11,10 +11,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/fetch"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
-	"github.com/go-nearcache/nearcache/internal/erased"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/testenv/stagetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
+	"github.com/go-nearcache/nearcache/internal/values/erased"
 )
 
 var errDown = errors.New("down")

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/background"
+	"github.com/go-nearcache/nearcache/internal/base/background"
 	"github.com/go-nearcache/nearcache/internal/testenv/failovertest"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
