@@ -21,7 +21,7 @@ import (
 // match ErrNotFound too. Before a reader gets ErrNotFound, it is wrapped to match Config.NotFound too.
 
 // An absence holds the errors that mean "not found" for one cache, and converts between them. It implements
-// spec.Errors.
+// miss.Errors.
 type absence struct {
 	own  error // Config.NotFound, or nil
 	both error // matches both own and ErrNotFound; readers get it in place of a bare ErrNotFound

@@ -4,15 +4,15 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/base/causal"
-	"github.com/go-nearcache/nearcache/internal/cache/readopt"
+	"github.com/go-nearcache/nearcache/internal/reads/readpolicy"
 )
 
 // A ReadOption changes one read: [Fresh], [MaxStaleness], [NoLoad], or a constant of [Bypass].
 type ReadOption interface {
-	apply(readopt.Options) readopt.Options
+	apply(readpolicy.Options) readpolicy.Options
 }
 
-func readOptions(options []ReadOption) (o readopt.Options) {
+func readOptions(options []ReadOption) (o readpolicy.Options) {
 	for _, option := range options {
 		o = option.apply(o)
 	}
@@ -21,8 +21,8 @@ func readOptions(options []ReadOption) (o readopt.Options) {
 
 type stalenessOption time.Duration
 
-func (d stalenessOption) apply(o readopt.Options) readopt.Options {
-	o.Flags |= readopt.Bounded
+func (d stalenessOption) apply(o readpolicy.Options) readpolicy.Options {
+	o.Flags |= readpolicy.Bounded
 	o.Staleness = time.Duration(d)
 	return o
 }
@@ -42,8 +42,8 @@ func MaxStaleness(d time.Duration) ReadOption {
 
 type noLoadOption struct{}
 
-func (noLoadOption) apply(o readopt.Options) readopt.Options {
-	o.Flags |= readopt.NoLoad | readopt.NoStore
+func (noLoadOption) apply(o readpolicy.Options) readpolicy.Options {
+	o.Flags |= readpolicy.NoLoad | readpolicy.NoStore
 	return o
 }
 

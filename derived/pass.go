@@ -5,9 +5,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/extension"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
+	"github.com/go-nearcache/nearcache/internal/reads/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/values/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -29,7 +29,7 @@ var lastPass atomic.Uint64
 type passEntry struct {
 	cache *cache
 	key   anyKey
-	own   readopt.Flags
+	own   readpolicy.Flags
 }
 
 type progressKey struct{}
@@ -39,14 +39,14 @@ type progressKey struct{}
 // Otherwise each nested read would count the bound from its own start, and could share no computation.
 func (p *progress) attach(ctx context.Context) context.Context {
 	if extension.OptionsIn(ctx).Flags != 0 {
-		ctx = extension.WithOptions(ctx, readopt.Options{})
+		ctx = extension.WithOptions(ctx, readpolicy.Options{})
 	}
 	return context.WithValue(ctx, progressKey{}, p)
 }
 
 // A reader is the state of a read that the lookup in L1 did not answer at once.
 type reader struct {
-	readopt.Query
+	readpolicy.Resolved
 	request   *reqctx.Request // set once the read is a miss
 	needsTurn bool            // set with request: see cache.needsTurn
 	pass      *pass
@@ -58,11 +58,11 @@ type reader struct {
 // newReader returns the state of a read. A read inside Compute joins the pass (see that type) of the enclosing
 // computation, unless it has Fresh or BypassL1. Any other read begins a pass. o are the read's own options, without
 // inherited options.
-func (c *cache) newReader(ctx context.Context, key anyKey, q readopt.Query, o readopt.Options) reader {
-	r, call := reader{Query: q, notBefore: q.NotBefore}, loadcall.CallOf(ctx)
-	bounded := o.Flags&readopt.Bounded != 0
+func (c *cache) newReader(ctx context.Context, key anyKey, q readpolicy.Resolved, o readpolicy.Options) reader {
+	r, call := reader{Resolved: q, notBefore: q.NotBefore}, loadcall.CallOf(ctx)
+	bounded := o.Flags&readpolicy.Bounded != 0
 	// Fresh and BypassL1 must see writes made after the outermost read began, so they may not reuse its computations.
-	fresh := o.Flags&readopt.BypassL1 != 0 || bounded && (o.Staleness < 0 || q.NotBefore == localcache.Never)
+	fresh := o.Flags&readpolicy.BypassL1 != 0 || bounded && (o.Staleness < 0 || q.NotBefore == localcache.Never)
 	if call != nil && call.Inputs != nil {
 		r.enclosing = ctx.Value(progressKey{}).(*progress)
 		r.setbacks = r.enclosing.setbacks
@@ -83,14 +83,14 @@ func (c *cache) newReader(ctx context.Context, key anyKey, q readopt.Query, o re
 }
 
 // own returns the reader's bypass and staleness flags. A computation for this reader alone passes them on to its reads.
-func (r reader) own() readopt.Flags {
-	return r.Flags() & (readopt.Bypass | readopt.Bounded)
+func (r reader) own() readpolicy.Flags {
+	return r.Flags() & (readpolicy.Bypass | readpolicy.Bounded)
 }
 
 // firstFlags returns the read flags of the computation that the reader tries first. They are 0, which means the
 // computation that all readers share, unless the reader has a bypass.
-func (r reader) firstFlags() readopt.Flags {
-	if r.own()&readopt.Bypass == 0 {
+func (r reader) firstFlags() readpolicy.Flags {
+	if r.own()&readpolicy.Bypass == 0 {
 		return 0
 	}
 	return r.own()
@@ -112,7 +112,7 @@ func (run *computation) serves(r reader) bool {
 
 // remembered returns the computation of a key that the same outermost read (see pass) has already used, or nil. The
 // computation may still be running.
-func (c *cache) remembered(r reader, key anyKey, own readopt.Flags) *computation {
+func (c *cache) remembered(r reader, key anyKey, own readpolicy.Flags) *computation {
 	found, _ := r.pass.computations.Load(passEntry{c, key, own})
 	run, _ := found.(*computation)
 	return run

@@ -4,10 +4,10 @@ import (
 	"context"
 	"reflect"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readview"
-	"github.com/go-nearcache/nearcache/internal/ctxvalue"
+	"github.com/go-nearcache/nearcache/internal/reads/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/values/erased"
 	"github.com/go-nearcache/nearcache/internal/values/keycodec"
+	"github.com/go-nearcache/nearcache/internal/values/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -25,7 +25,7 @@ type payload[K comparable, V any] struct {
 
 // A resultView is the L1 view of a derived cache. Each entry is really a result followed by its payload, but this type
 // names only the result, so that it needs no type parameters.
-type resultView = readview.View[result]
+type resultView = readpolicy.View[result]
 
 // types has the operations that depend on K and V, so that the rest of the cache needs no type parameters.
 type types struct {
@@ -52,7 +52,7 @@ func typesOf[K comparable, V any](compute func(context.Context, K) (V, error)) t
 	t := types{
 		key: reflect.TypeFor[K](), value: reflect.TypeFor[V](),
 		ownKey: func(key any) (any, string, error) {
-			own := ctxvalue.Clone(key.(K))
+			own := reqctx.Clone(key.(K))
 			text, err := keycodec.Format(own)
 			return own, text, err
 		},
@@ -64,12 +64,12 @@ func typesOf[K comparable, V any](compute func(context.Context, K) (V, error)) t
 			p := erased.After[payload[K, V]](r)
 			return erased.Of(&p.key), erased.Of(&p.value)
 		},
-		newView: readview.NewInline[result, payload[K, V]],
+		newView: readpolicy.NewInline[result, payload[K, V]],
 		fill: func(
 			view resultView, k localcache.Key, t localcache.Token, r *result, deadline localcache.Instant, bytes int64,
 		) localcache.FillResult {
 			entry := stored{Header: *r, Value: *erased.After[payload[K, V]](r)}
-			return readview.Inline[payload[K, V]](view).Fill(k, t, entry, deadline, bytes)
+			return readpolicy.Inline[payload[K, V]](view).Fill(k, t, entry, deadline, bytes)
 		},
 	}
 	if compute != nil {

@@ -6,7 +6,7 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/wrote"
+	"github.com/go-nearcache/nearcache/internal/base/causal"
 )
 
 // Header is the HTTP header that carries the token, in responses and in requests. It is for clients without a cookie jar.
@@ -27,7 +27,7 @@ func (g *Guard) Middleware(next http.Handler) http.Handler {
 			return
 		}
 		if g.options.MayWrite(r) {
-			wrote.Note(ctx)
+			causal.NoteWrite(ctx)
 		}
 		request := request{outer: r, inner: r.WithContext(ctx)}
 		defer request.removeUploads(r.MultipartForm)

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/base/background"
-	"github.com/go-nearcache/nearcache/internal/cache/wrote"
+	"github.com/go-nearcache/nearcache/internal/base/causal"
 )
 
 // maxHeld is the longest body that a response holds back. net/http buffers about as much, so holding it adds no delay.
@@ -156,7 +156,7 @@ func changes(before, after http.Header) http.Header {
 // means that the handler cannot write again before the response ends. The short token is then enough, unless the
 // request came with a long one.
 func (r *response) offerToken(last bool, headers ...http.Header) {
-	if r.hasToken || !wrote.Any(r.ctx) {
+	if r.hasToken || !causal.AnyWrite(r.ctx) {
 		return
 	}
 	r.hasToken = true
@@ -181,7 +181,7 @@ func (r *response) end() {
 // awaitBound waits for MaxStaleness, after which every node sees the request's writes. It does not wait if there were
 // no writes, or if the token in the header still makes the user's next request fence.
 func (r *response) awaitBound() {
-	if wrote.Any(r.ctx) && !time.Now().Before(r.covered) {
+	if causal.AnyWrite(r.ctx) && !time.Now().Before(r.covered) {
 		_ = r.FlushError()                                          // only the end of the response must wait
 		_ = background.Pause(r.ctx, r.guard.bound+time.Millisecond) // ends early if the user disconnects
 	}

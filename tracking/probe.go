@@ -14,8 +14,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/probe"
 	"github.com/go-nearcache/nearcache/internal/wire/keyslot"
+	"github.com/go-nearcache/nearcache/internal/wire/lua"
 	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
 
@@ -102,7 +102,7 @@ func (t *Tracker) writeProbe(ctx context.Context, key string) error {
 				"correct Redis.SelectDB", "grant the user +select and the database")
 		}
 	}
-	err := probe.Write(key, func(commands ...[]string) []error {
+	err := lua.WriteProbe(key, func(commands ...[]string) []error {
 		requests := lists.Map(commands, func(command []string) request { return request{command: command} })
 		return lists.Map(c.doMulti(ctx, requests), func(a response) error { return a.err })
 	})

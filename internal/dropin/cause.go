@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 )
 
 // A Cause says what has raised the barrier, for the warning about lost hits. The zero value is an unknown cause.
@@ -46,11 +45,11 @@ func (s *prefixSet) merge(other prefixSet) {
 }
 
 // prefixesOf returns the prefixes of a command's keys that are outside the exemptions.
-func prefixesOf(command cmdinfo.Command, parts, tracked, exemptions []string) (set prefixSet) {
-	if command.Is(cmdinfo.NoKeys | cmdinfo.Stateful) {
+func prefixesOf(command Command, parts, tracked, exemptions []string) (set prefixSet) {
+	if command.Is(NoKeys | Stateful) {
 		return set
 	}
-	keys := cmdinfo.Keys(command, parts)
+	keys := KeysOf(command, parts)
 	if mayIncludeValues := len(keys) == len(parts)-1; mayIncludeValues {
 		keys = keys[:min(1, len(keys))]
 	}

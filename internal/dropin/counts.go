@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/internal/base/usercode"
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 )
 
 // replyCounts are the counters that an ordinary hit does not touch. L1's view counts the hits.
@@ -23,7 +22,7 @@ type replyCounts struct {
 // CountMiss counts a cacheable read that goes to Redis. TTL and PTTL count as uncached instead, because their replies
 // are never stored.
 func (c *Cache) CountMiss(parts []string) {
-	if cmdinfo.TTLUnit(parts) != 0 {
+	if TTLUnit(parts) != 0 {
 		c.counts.uncached.Add(1)
 	} else {
 		c.counts.misses.Add(1)

@@ -5,9 +5,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/go-nearcache/nearcache/internal/base/causal"
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
-	"github.com/go-nearcache/nearcache/internal/cache/wrote"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/wire/reply"
@@ -16,9 +15,9 @@ import (
 // Effects describe how commands that L1 does not answer affect the cache: the keys that they read or write, and whether
 // they order later reads. The zero value has no effects.
 type Effects struct {
-	written, read []string      // keys under the prefixes
-	traits        cmdinfo.Trait // the union over all commands
-	order         ordering      // the union over all commands
+	written, read []string // keys under the prefixes
+	traits        Trait    // the union over all commands
+	order         ordering // the union over all commands
 
 	cause     Cause     // of the commands with the flag orders
 	notExempt prefixSet // of all commands, because any of them makes EXEC synchronize
@@ -35,7 +34,7 @@ const (
 )
 
 // Add adds the effects of a command. Only Redis knows the key positions of every command. So each argument under a
-// prefix counts as a key, unless cmdinfo.PossibleKeys rules it out. exemptions is Config.Exempt.
+// prefix counts as a key, unless PossibleKeys rules it out. exemptions is Config.Exempt.
 func (e *Effects) Add(parts, prefixes []string, exemptions ...string) {
 	e.add(parts, prefixes, exemptions, false)
 }
@@ -44,7 +43,7 @@ func (e *Effects) add(parts, prefixes, exemptions []string, knownReadOnly bool) 
 	if len(parts) == 0 {
 		return
 	}
-	command := cmdinfo.Describe(parts)
+	command := DescribeCommand(parts)
 	e.traits |= command.Traits
 	order := orderOf(command, parts, exemptions)
 	e.order |= order
@@ -54,10 +53,10 @@ func (e *Effects) add(parts, prefixes, exemptions []string, knownReadOnly bool) 
 		e.cause.merge(Cause{command: command.Name, prefixes: keyPrefixes})
 	}
 	keys := &e.written
-	if knownReadOnly || command.Is(cmdinfo.ReadOnly) {
+	if knownReadOnly || command.Is(ReadOnly) {
 		keys = &e.read
 	}
-	for _, arg := range cmdinfo.PossibleKeys(command, parts) {
+	for _, arg := range PossibleKeys(command, parts) {
 		if lists.UnderOneOf(arg, prefixes) {
 			*keys = append(*keys, arg)
 		}
@@ -66,7 +65,7 @@ func (e *Effects) add(parts, prefixes, exemptions []string, knownReadOnly bool) 
 
 // orderOf returns whether later reads must see all writes that preceded a command, as flags. A command is exempt from
 // that rule only if it names keys, and all of them are under the exemptions.
-func orderOf(command cmdinfo.Command, parts, exemptions []string) ordering {
+func orderOf(command Command, parts, exemptions []string) ordering {
 	switch command.Name {
 	case "MULTI":
 		return 0
@@ -74,11 +73,11 @@ func orderOf(command cmdinfo.Command, parts, exemptions []string) ordering {
 		return commits
 	}
 	if len(exemptions) > 0 {
-		if keys := cmdinfo.Keys(command, parts); len(keys) > 0 && allUnder(keys, exemptions) {
+		if keys := KeysOf(command, parts); len(keys) > 0 && allUnder(keys, exemptions) {
 			return exempt
 		}
 	}
-	if command.Is(cmdinfo.Synchronizes) {
+	if command.Is(Synchronizes) {
 		return notExempt | orders
 	}
 	return notExempt
@@ -106,13 +105,13 @@ func (e *Effects) Keys() []string {
 }
 
 // Writes reports whether a command may change a key under the prefixes.
-func (e *Effects) Writes() bool { return len(e.written) > 0 || e.traits&cmdinfo.Flushes != 0 }
+func (e *Effects) Writes() bool { return len(e.written) > 0 || e.traits&Flushes != 0 }
 
 // ReadsCachedKeys reports whether a command reads a key under the prefixes.
 func (e *Effects) ReadsCachedKeys() bool { return len(e.read) > 0 }
 
 // ReadsValues reports whether a command reads a key under the prefixes, or is of a kind that L1 caches.
-func (e *Effects) ReadsValues() bool { return e.ReadsCachedKeys() || e.traits&cmdinfo.Cacheable != 0 }
+func (e *Effects) ReadsValues() bool { return e.ReadsCachedKeys() || e.traits&Cacheable != 0 }
 
 // Synchronizes reports whether later reads must see every write that preceded the commands.
 func (e *Effects) Synchronizes() bool {
@@ -130,13 +129,13 @@ func (e *Effects) Cause() Cause {
 
 // Opaque reports whether the commands can change the reply to a later read in the same pipeline, whatever its key.
 func (e *Effects) Opaque() bool {
-	return e.Synchronizes() || e.traits&(cmdinfo.Stateful|cmdinfo.Flushes) != 0
+	return e.Synchronizes() || e.traits&(Stateful|Flushes) != 0
 }
 
 // Plain reports whether the commands are ordinary reads and writes: none can block, synchronize, change the
 // connection's state or flush. It ignores Config.Exempt.
 func (e *Effects) Plain() bool {
-	return e.traits&(cmdinfo.Synchronizes|cmdinfo.Stateful|cmdinfo.Flushes) == 0
+	return e.traits&(Synchronizes|Stateful|Flushes) == 0
 }
 
 // Before must be called before commands are sent. It first sends the pending deletions of their keys, and evicts the
@@ -157,7 +156,7 @@ func (c *Cache) prepare(ctx context.Context, e *Effects) (err error) {
 		}
 	}
 	if e.Writes() {
-		wrote.Note(ctx)
+		causal.NoteWrite(ctx)
 		c.evict(e)
 	}
 	return err
@@ -187,7 +186,7 @@ func (c *Cache) After(e *Effects) {
 }
 
 func (c *Cache) evict(e *Effects) {
-	if e.traits&cmdinfo.Flushes != 0 {
+	if e.traits&Flushes != 0 {
 		c.config.FlushLocal(servers.FlushManual)
 	}
 	for _, key := range e.written {
@@ -209,7 +208,7 @@ func (t *Transaction) Pass(name string, e Effects, all *Effects) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	all.merge(e)
-	switch cmdinfo.Named(name).Name {
+	switch CommandNamed(name).Name {
 	case "MULTI":
 		t.open = true
 	// EXEC reveals whether a watched key has changed. So EXEC acts like a lock if a watched key is outside

@@ -8,7 +8,6 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/wire/lua"
@@ -45,7 +44,7 @@ var (
 // fieldsOf returns the types of key whose fields a reply may depend on, and the names of those fields. Without names,
 // it depends on all fields.
 func fieldsOf(parts []string) (containers []container, names []string) {
-	switch cmdinfo.Named(parts[0]).Name {
+	switch CommandNamed(parts[0]).Name {
 	case "HGET", "HMGET", "HEXISTS", "HSTRLEN":
 		return onlyHashes, parts[2:]
 	case "HGETALL", "HKEYS", "HVALS", "HLEN":
@@ -63,7 +62,7 @@ func fieldsOf(parts []string) (containers []container, names []string) {
 // scriptLimit returns the most fields whose TTLs the script examines. The script's time grows with the hash, so the
 // limit is low for a constant-time command such as HLEN.
 func scriptLimit(command string) string {
-	switch cmdinfo.Named(command).Name {
+	switch CommandNamed(command).Name {
 	case "HGETALL", "HKEYS", "HVALS":
 		return "2048"
 	}

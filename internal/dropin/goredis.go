@@ -9,7 +9,6 @@ import (
 	"github.com/go-nearcache/nearcache/internal/base/background"
 	"github.com/go-nearcache/nearcache/internal/base/causal"
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -20,7 +19,7 @@ import (
 
 // CacheableName returns a command name in lower case if L1 may answer commands of that name, and otherwise "".
 func CacheableName(name string) string {
-	if c := cmdinfo.Named(name); c.Is(cmdinfo.Cacheable) && !c.Is(cmdinfo.Synchronizes) || c.Name == "MGET" {
+	if c := CommandNamed(name); c.Is(Cacheable) && !c.Is(Synchronizes) || c.Name == "MGET" {
 		return c.Lower
 	}
 	return ""
@@ -31,7 +30,7 @@ func (c *Cache) Caches(parts []string) bool {
 	if parts[0] == "mget" {
 		return c.TracksAll(parts[1:]) && c.OneSlot(parts[1:])
 	}
-	return c.Tracks(parts[1]) && cmdinfo.Describe(parts).Is(cmdinfo.Cacheable)
+	return c.Tracks(parts[1]) && DescribeCommand(parts).Is(Cacheable)
 }
 
 // LookupValue returns the cached Reply.Value for a command with one key, or nil if Redis must answer. The caller must

@@ -8,7 +8,6 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/base/errs"
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/internal/reads/readpolicy"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -134,7 +133,7 @@ func (c *Cache) lookAgain(found *candidate, q *Query, value **entry, result loca
 func (c *Cache) lookupIn(
 	ctx context.Context, found candidate, parts []string, at int, ttl time.Duration, q *Query,
 ) *CachedReply {
-	if unit := cmdinfo.TTLUnit(parts); unit != 0 {
+	if unit := TTLUnit(parts); unit != 0 {
 		return c.lookupTTL(ctx, found, unit, q)
 	}
 	found.reply = found.entry.find(parts, at, q.Began)

@@ -6,7 +6,6 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/wire/lua"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -93,7 +92,7 @@ func (c *Cache) newMiss(parts []string, at int, key string, ttl time.Duration, e
 		Server:  s,
 		hash:    k,
 		command: commandOf(parts, at),
-		ttlUnit: cmdinfo.TTLUnit(parts),
+		ttlUnit: TTLUnit(parts),
 		ttl:     ttl,
 		element: element,
 		token:   c.view.Token(k, s.Shard),

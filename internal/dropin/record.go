@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/reads/deps"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -44,7 +43,7 @@ func (r *Recording) Add(parts []string) {
 	}
 	at := 1
 	if len(keys) == 0 {
-		at = cmdinfo.KeyAt(parts)
+		at = KeyAt(parts)
 		if at == 0 {
 			r.set.Refuse("", Uncached)
 			return

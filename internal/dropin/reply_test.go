@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -32,15 +31,15 @@ func TestCommandForms(t *testing.T) {
 		{"EVAL_RO", "return 1", "1", "k", "a"},
 	}
 	for i, a := range commands {
-		e := entryOf(a, cmdinfo.KeyAt(a))
+		e := entryOf(a, KeyAt(a))
 		for j, b := range commands {
-			if answers(e, b, cmdinfo.KeyAt(b)) != (i == j) {
+			if answers(e, b, KeyAt(b)) != (i == j) {
 				t.Errorf("%q answers %q: %v", a, b, i != j)
 			}
 		}
 		other := slices.Clone(a)
-		other[cmdinfo.KeyAt(a)] = "another key" // which is not a part of the form
-		if !answers(e, other, cmdinfo.KeyAt(other)) {
+		other[KeyAt(a)] = "another key" // which is not a part of the form
+		if !answers(e, other, KeyAt(other)) {
 			t.Errorf("%q does not answer %q", a, other)
 		}
 	}

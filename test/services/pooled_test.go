@@ -6,7 +6,7 @@ import (
 
 	"github.com/gin-gonic/gin"
 
-	"github.com/go-nearcache/nearcache/internal/ctxvalue"
+	"github.com/go-nearcache/nearcache/internal/values/reqctx"
 )
 
 // Gin reuses its context for the next request. So a loader that kept the wrapper could read another tenant.
@@ -18,15 +18,15 @@ func TestAWrapperOfGinsContextEndsWithItsRequest(t *testing.T) {
 	)
 	for name, test := range map[string]struct {
 		data any
-		want ctxvalue.Kind
+		want reqctx.Kind
 	}{
-		"by value":                     {app{new(gin.Context)}, ctxvalue.Pooled},
-		"behind a pointer":             {&app{new(gin.Context)}, ctxvalue.Pooled},
-		"in an interface":              {&general{new(gin.Context)}, ctxvalue.Pooled},
-		"a wrapper without one":        {new(app), ctxvalue.Plain},
-		"a wrapper of another context": {&general{t.Context()}, ctxvalue.Plain},
+		"by value":                     {app{new(gin.Context)}, reqctx.Pooled},
+		"behind a pointer":             {&app{new(gin.Context)}, reqctx.Pooled},
+		"in an interface":              {&general{new(gin.Context)}, reqctx.Pooled},
+		"a wrapper without one":        {new(app), reqctx.Plain},
+		"a wrapper of another context": {&general{t.Context()}, reqctx.Plain},
 	} {
-		if got := ctxvalue.KindOf(test.data); got != test.want {
+		if got := reqctx.KindOf(test.data); got != test.want {
 			t.Errorf("%s has the kind %d, want %d", name, got, test.want)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redis/repeat"
+	"github.com/go-nearcache/nearcache/internal/redis/pending"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 )
 
@@ -108,7 +108,7 @@ func (s *service) changeOrderLate(ctx context.Context, r request) (answers, erro
 		return nil, err
 	}
 	err := s.db.saveRecord(ctx, "order", r.key(), r.text())
-	if time.Since(failed) >= repeat.Delay { // a busy machine has delayed the commit beyond what the node covers
+	if time.Since(failed) >= pending.RepeatDelay { // a busy machine has delayed the commit beyond what the node covers
 		err = errors.Join(err, s.orders.Invalidate(ctx, keys...))
 	}
 	if err = errors.Join(err, s.waitPending(ctx)); err != nil {

@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/flight"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -26,7 +26,7 @@ func (r *read) startChunks(batch []keyRead) {
 		}
 		late := r.fetchChunk(chunk)
 		if send.Expired(r.ctx) {
-			failUnanswered(rest, plan.ContextError(r.ctx))
+			failUnanswered(rest, miss.ContextError(r.ctx))
 			return
 		}
 		if late && r.lacksTimeFor(rest, len(chunk)) { // see hedge_chunk.go
@@ -80,7 +80,7 @@ func (r *read) fetchChunk(flights []*flight.Flight) (late bool) {
 	done := make(chan struct{})
 	r.driver.DriveAside(flights, done)
 	times := &r.plan.Schedule
-	acts := plan.Earlier(cmp.Or(times.Check, times.FallBack), times.Half)
+	acts := miss.Earlier(cmp.Or(times.Check, times.FallBack), times.Half)
 	hedges := acts == times.Half
 	if hedges {
 		acts = max(acts, now.Add(r.p.HedgeDelay()))
@@ -88,7 +88,7 @@ func (r *read) fetchChunk(flights []*flight.Flight) (late bool) {
 	select {
 	case <-done:
 	case <-r.ctx.Done():
-	case <-plan.TimerAt(acts):
+	case <-miss.TimerAt(acts):
 		return hedges
 	}
 	return false

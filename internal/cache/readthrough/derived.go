@@ -4,11 +4,11 @@ import (
 	"context"
 
 	"github.com/go-nearcache/nearcache/internal/base/errs"
-	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
 	"github.com/go-nearcache/nearcache/internal/reads/deps"
 	"github.com/go-nearcache/nearcache/internal/reads/expiry"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
+	"github.com/go-nearcache/nearcache/internal/reads/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -23,7 +23,7 @@ func (p *Pipeline) addInput(set *deps.Set, key string, notBefore localcache.Inst
 	// Check for a bypass or a closed cache after Add. The code that sets such a flag afterwards invalidates the derived
 	// values of all recorded inputs. In the other order, that could happen between the check and Add, and this derived
 	// value would stay cached.
-	if notBefore == localcache.Never || p.Flags()&readopt.SkipsL1 != 0 {
+	if notBefore == localcache.Never || p.Flags()&readpolicy.SkipsL1 != 0 {
 		set.Refuse(full, deps.Bypassed)
 	}
 	return full
@@ -31,7 +31,7 @@ func (p *Pipeline) addInput(set *deps.Set, key string, notBefore localcache.Inst
 
 // recordHit records a hit as an input of a derived value. An invalidation between the hit and this call would not reach
 // the derived value. So recordHit adds the key, and then checks that L1 still holds the same record.
-func (p *Pipeline) recordHit(ctx context.Context, l entries.Lookup, q readopt.Query) {
+func (p *Pipeline) recordHit(ctx context.Context, l entries.Lookup, q readpolicy.Resolved) {
 	set := loadcall.InputsOf(ctx)
 	full := p.addInput(set, l.Key, q.NotBefore)
 	switch held, info, _ := p.View.PeekValue(l.Hash); {

@@ -1,7 +1,7 @@
 package readthrough
 
 import (
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -22,10 +22,10 @@ func (r *read) mayHedgeShort(now localcache.Instant) bool {
 
 // takeShortHedge takes the right to make a short hedge beside the lease that a key's flight waits for, if one is due.
 func (r *read) takeShortHedge(
-	key localcache.Key, p board.Progress, now localcache.Instant,
-) (_ board.ShortHedge, taken bool) {
+	key localcache.Key, p miss.Progress, now localcache.Instant,
+) (_ miss.ShortHedge, taken bool) {
 	timeout := max(r.plan.Schedule.Deadline.Sub(r.plan.Began), loadcall.MinPatience)
-	h := board.ShortHedge{Limit: timeout / 2, Lease: r.p.board.LateLeases.Of(key, p, r.p.LeaseTTL())}
+	h := miss.ShortHedge{Limit: timeout / 2, Lease: r.p.board.LateLeases.Of(key, p, r.p.LeaseTTL())}
 	if l2.IsWriteMarker(p.Lease) {
 		return h, r.p.board.LateLeases.TakeBesideWrite(h, now)
 	}

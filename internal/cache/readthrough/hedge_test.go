@@ -4,8 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -24,24 +23,24 @@ func TestDecideHedge(t *testing.T) {
 		never     = steps{wait, wait, wait, wait}
 		afterHalf = steps{wait, hedge, hedge, wait}
 	)
-	longAgo, lease, result := now.Add(-roundTrip), []byte("lease"), new(plan.Outcome)
+	longAgo, lease, result := now.Add(-roundTrip), []byte("lease"), new(miss.Outcome)
 	for name, test := range map[string]struct {
-		board.Progress
+		miss.Progress
 		want steps
 	}{
-		"a prompt fetch":           {board.Progress{State: board.Fetching, Since: longAgo + 1}, never},
-		"a slow fetch":             {board.Progress{State: board.Fetching, Since: longAgo}, afterHalf},
-		"a slow lease":             {board.Progress{State: board.Leasing, Since: longAgo}, afterHalf},
-		"a prompt store":           {board.Progress{State: board.Storing, Since: now, Result: result}, never},
-		"a slow store":             {board.Progress{State: board.Storing, Since: longAgo, Result: result}, steps{wait, takeLoaded, takeLoaded, takeLoaded}},
-		"a slow store of an error": {board.Progress{State: board.Storing, Since: longAgo}, afterHalf},
-		"a queue":                  {board.Progress{State: board.Queued}, never},
-		"a slow load":              {board.Progress{State: board.Loading, Keys: keys}, never},
-		"a larger batch":           {board.Progress{State: board.Loading, Keys: keys + 1}, afterHalf},
-		"a live node or a write":   {board.Progress{State: board.AwaitingLease, Keys: keys, Lease: lease}, steps{wait, wait, hedgeShort, wait}},
-		"a live node's larger one": {board.Progress{State: board.AwaitingLease, Keys: keys + 1, Lease: lease}, afterHalf},
-		"a dead node":              {board.Progress{State: board.AwaitingLease, Dead: true, Lease: lease}, steps{hedge, hedge, hedge, wait}},
-		"a write with SourceLag":   {board.Progress{State: board.AwaitingLease}, never},
+		"a prompt fetch":           {miss.Progress{State: miss.Fetching, Since: longAgo + 1}, never},
+		"a slow fetch":             {miss.Progress{State: miss.Fetching, Since: longAgo}, afterHalf},
+		"a slow lease":             {miss.Progress{State: miss.Leasing, Since: longAgo}, afterHalf},
+		"a prompt store":           {miss.Progress{State: miss.Storing, Since: now, Result: result}, never},
+		"a slow store":             {miss.Progress{State: miss.Storing, Since: longAgo, Result: result}, steps{wait, takeLoaded, takeLoaded, takeLoaded}},
+		"a slow store of an error": {miss.Progress{State: miss.Storing, Since: longAgo}, afterHalf},
+		"a queue":                  {miss.Progress{State: miss.Queued}, never},
+		"a slow load":              {miss.Progress{State: miss.Loading, Keys: keys}, never},
+		"a larger batch":           {miss.Progress{State: miss.Loading, Keys: keys + 1}, afterHalf},
+		"a live node or a write":   {miss.Progress{State: miss.AwaitingLease, Keys: keys, Lease: lease}, steps{wait, wait, hedgeShort, wait}},
+		"a live node's larger one": {miss.Progress{State: miss.AwaitingLease, Keys: keys + 1, Lease: lease}, afterHalf},
+		"a dead node":              {miss.Progress{State: miss.AwaitingLease, Dead: true, Lease: lease}, steps{hedge, hedge, hedge, wait}},
+		"a write with SourceLag":   {miss.Progress{State: miss.AwaitingLease}, never},
 	} {
 		for i, reader := range readers {
 			reader.now, reader.roundTrip, reader.keys = now, roundTrip, keys
@@ -56,7 +55,7 @@ func TestDecideHedge(t *testing.T) {
 func TestOverdueActionIsNoLateTimer(t *testing.T) {
 	t.Parallel()
 	began := localcache.Now()
-	w := waitState{schedule: plan.Schedule{Hedge: began.Add(-time.Second)}}
+	w := waitState{schedule: miss.Schedule{Hedge: began.Add(-time.Second)}}
 	<-w.nextAction()
 	if w.timerDue < began {
 		t.Errorf("the timer counts as due %v before it was set", began.Sub(w.timerDue))

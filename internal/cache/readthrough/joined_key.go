@@ -4,8 +4,8 @@ import (
 	"context"
 	"unsafe"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
+	"github.com/go-nearcache/nearcache/internal/reads/readpolicy"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -26,7 +26,7 @@ func (p *Pipeline) HashJoined(head []byte, tail string) localcache.Key {
 // Cached returns the record of the key head+tail if L1 holds a value within the read's bound. Otherwise it returns nil,
 // and the caller must read the key. Only that read counts as a miss. hash is the key's hash in L1.
 func (p *Pipeline) Cached(
-	ctx context.Context, head, tail string, q readopt.Query,
+	ctx context.Context, head, tail string, q readpolicy.Resolved,
 ) (found *entries.Record, hash localcache.Key) {
 	if head == "" {
 		hash = p.View.Key(tail)

@@ -24,12 +24,12 @@ const pipelinePath = "github.com/go-nearcache/nearcache/internal/cache/readthrou
 
 // Only package flight may call these methods, which change a flight's state or end it.
 var driverOnly = []string{
-	"board.Status.Begin", "board.Status.Set", "board.Status.Backdate", "board.Status.End",
+	"miss.Status.Begin", "miss.Status.Set", "miss.Status.Backdate", "miss.Status.End",
 	"inflight.Table.Publish", "inflight.Table.PublishAsOf", "inflight.Loads.Claim", "inflight.Loads.Release",
 }
 
-// Only a type's own package may assign its fields. A plan.Plan is the exception: only its reader may.
-var ownedTypes = []string{"flight.Flight", "flight.Driver", "fetch.Fetch", "inflight.Flight", "store.Attempt", "board.Status"}
+// Only a type's own package may assign its fields. A miss.Plan is the exception: only its reader may.
+var ownedTypes = []string{"flight.Flight", "flight.Driver", "fetch.Fetch", "inflight.Flight", "store.Attempt", "miss.Status"}
 
 // The compiler keeps a stage from calling its driver. It cannot keep a package from assigning an exported field.
 func TestEachFieldOfAFlightHasOneWriter(t *testing.T) {
@@ -46,7 +46,7 @@ func TestEachFieldOfAFlightHasOneWriter(t *testing.T) {
 				if owner == "inflight.Flight" {
 					home = "fetch" // a Fetch embeds it
 				}
-				if slices.Contains(ownedTypes, owner) && home != user || owner == "plan.Plan" && path != pipelinePath && user != "plan" {
+				if slices.Contains(ownedTypes, owner) && home != user || owner == "miss.Plan" && path != pipelinePath && user != "miss" {
 					t.Errorf("%s assigns a field of %s", files.Position(target.Pos()), owner)
 				}
 				if _, indirect := info.TypeOf(selector.X).(*types.Pointer); indirect || info.Selections[selector].Indirect() {

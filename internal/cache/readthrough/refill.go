@@ -6,9 +6,9 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
+	"github.com/go-nearcache/nearcache/internal/reads/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/reads/refill"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -17,7 +17,7 @@ import (
 // Items yields the keys that L1 has stored, newest first. It implements refill.Cache.
 func (p *Pipeline) Items() iter.Seq[refill.Item] {
 	return func(yield func(refill.Item) bool) {
-		if p.Flags()&readopt.Untracked != 0 {
+		if p.Flags()&readpolicy.Untracked != 0 {
 			return
 		}
 		for name, added := range p.L1.Names.Newest() {

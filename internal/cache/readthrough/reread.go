@@ -6,8 +6,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/cache/readopt"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
+	"github.com/go-nearcache/nearcache/internal/reads/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/values/reqctx"
 )
 
@@ -26,8 +26,8 @@ const (
 func (p *Pipeline) Reread(
 	ctx context.Context, keys []string, origin *reqctx.Request, mode RereadMode,
 ) (unstorable map[string]bool) {
-	q := p.Query(ctx, readopt.Options{Flags: readopt.Optional})
-	pl := p.planRead(ctx, q, spec.OwnLoader{}, len(keys), len(keys) > 1)
+	q := p.Query(ctx, readpolicy.Options{Flags: readpolicy.Optional})
+	pl := p.planRead(ctx, q, miss.OwnLoader{}, len(keys), len(keys) > 1)
 	takesLeases := pl.LeasesMissing()
 	pl.Origin, pl.IgnoresLeases = origin, mode == FetchOnly
 	if mode != LoadMissing {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/internal/values/reqctx"
@@ -19,7 +19,7 @@ type Reloader struct{ Reads *readthrough.Pipeline }
 // store.RefreshStrategy. For each key it returns how long to pause before the next try, which is 0 if it has stored a
 // new value. origin is nil if ctx belongs to a reader that waits for the refresh.
 func (r Reloader) Refresh(
-	ctx context.Context, origin *reqctx.Request, keys []string, own spec.OwnLoader,
+	ctx context.Context, origin *reqctx.Request, keys []string, own miss.OwnLoader,
 ) (pauses []time.Duration) {
 	p := r.Reads
 	if p.Lifetime.Err() != nil || ctx.Err() != nil { // skip the queued refreshes, so that Close does not wait for them

@@ -7,7 +7,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/base/lists"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/internal/values/reqctx"
@@ -20,7 +20,7 @@ type Extender struct{ Reads *readthrough.Pipeline }
 // Extend restarts the TTLs that are about to end. It takes the place of refresh.Reloader.Refresh. For a key that it has
 // not extended, it normally returns a pause of an hour.
 func (e Extender) Extend(
-	ctx context.Context, _ *reqctx.Request, keys []string, _ spec.OwnLoader,
+	ctx context.Context, _ *reqctx.Request, keys []string, _ miss.OwnLoader,
 ) (pauses []time.Duration) {
 	p := e.Reads
 	if p.Lifetime.Err() != nil {

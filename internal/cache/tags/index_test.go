@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/base/errs"
-	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/cache/write"
+	"github.com/go-nearcache/nearcache/internal/reads/readpolicy"
 )
 
 func must(t *testing.T, err error) {
@@ -23,9 +23,9 @@ func must(t *testing.T, err error) {
 }
 
 // locate returns the location of the item "k" for a reader with a loader.
-func locate(t *testing.T, x *Index, flags readopt.Flags) string {
+func locate(t *testing.T, x *Index, flags readpolicy.Flags) string {
 	t.Helper()
-	location, err := x.Locate(t.Context(), "k", Reader{Options: readopt.Options{Flags: flags}, Loads: true})
+	location, err := x.Locate(t.Context(), "k", Reader{Options: readpolicy.Options{Flags: flags}, Loads: true})
 	must(t, err)
 	return location
 }
@@ -95,7 +95,7 @@ func TestDecodeAcceptsOnlyAWholeGeneration(t *testing.T) {
 
 func TestNoStoreCreatesNoGeneration(t *testing.T) {
 	var f fake
-	if locate(t, f.index("a"), readopt.NoStore); len(f.keys) != 0 {
+	if locate(t, f.index("a"), readpolicy.NoStore); len(f.keys) != 0 {
 		t.Errorf("Redis holds %q", f.keys)
 	}
 }
@@ -116,7 +116,7 @@ func TestReadersShareASubstituteLocationDuringAnOutage(t *testing.T) {
 	if _, err := x.Locate(t.Context(), "k", Reader{}); !errors.Is(err, errs.ErrUnavailable) {
 		t.Errorf("without a loader: got %v, want ErrUnavailable", err)
 	}
-	if shared := locate(t, x, 0); x.Findable(shared) || locate(t, x, 0) != shared || locate(t, x, readopt.Bounded) != shared {
+	if shared := locate(t, x, 0); x.Findable(shared) || locate(t, x, 0) != shared || locate(t, x, readpolicy.Bounded) != shared {
 		t.Error("all readers must share one location that Redis never holds")
 	}
 	for name, end := range map[string]func(){
@@ -200,7 +200,7 @@ func TestNoReadFindsAnItemWhoseDeletionIsPending(t *testing.T) {
 		},
 	}
 	for name, read := range reads {
-		for _, flags := range []readopt.Flags{0, readopt.BypassRedis} {
+		for _, flags := range []readpolicy.Flags{0, readpolicy.BypassRedis} {
 			var f fake
 			x := f.index("a")
 			_, err := writeItem(t, &f, x, Set)
@@ -213,7 +213,7 @@ func TestNoReadFindsAnItemWhoseDeletionIsPending(t *testing.T) {
 			f.down, f.held = nil, maps.Clone(f.keys)
 			f.invalidate(x, Everything)
 
-			location, err := read(x, Reader{Options: readopt.Options{Flags: flags}, Loads: true})
+			location, err := read(x, Reader{Options: readpolicy.Options{Flags: flags}, Loads: true})
 			must(t, err)
 			if f.keys[x.Items.Full(location)] != "" {
 				t.Errorf("%s with flags %b finds the deleted item", name, flags)

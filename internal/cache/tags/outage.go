@@ -32,7 +32,7 @@ import (
 var unknownHead = Generation{}.Location("")
 
 // Findable reports whether writers can find an item at a location. They cannot find a substitute location. Findable
-// implements spec.Registry.
+// implements miss.Registry.
 func (x *Index) Findable(location string) bool { return !strings.HasPrefix(location, unknownHead) }
 
 // An outage has a record of each item that was recently read at its substitute location, and of each of its tags.

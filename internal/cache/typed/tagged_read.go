@@ -7,20 +7,19 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/base/errs"
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/diag"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/cache/tags"
 	"github.com/go-nearcache/nearcache/internal/reads/deferral"
+	"github.com/go-nearcache/nearcache/internal/reads/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/values/erased"
 	"github.com/go-nearcache/nearcache/internal/values/keycodec"
 )
 
 // Get reads an item. It returns L1's record after a hit: see Core.
 func (t *Tagged) Get(
-	ctx context.Context, key string, o readopt.Options,
+	ctx context.Context, key string, o readpolicy.Options,
 ) (*entries.Record, erased.Value, error) {
 	hit, answer := t.read(ctx, key, nil, nil, o)
 	return hit, answer.Value, answer.Err
@@ -28,7 +27,7 @@ func (t *Tagged) Get(
 
 // GetWithTags is Get for a caller that may know the item's tags. Finding them from the key's text means parsing it.
 func (t *Tagged) GetWithTags(
-	ctx context.Context, key string, known []string, o readopt.Options,
+	ctx context.Context, key string, known []string, o readpolicy.Options,
 ) (*entries.Record, erased.Value, error) {
 	hit, answer := t.read(ctx, key, known, nil, o)
 	return hit, answer.Value, answer.Err
@@ -36,7 +35,7 @@ func (t *Tagged) GetWithTags(
 
 // GetItem reads an item. load is the loader of GetFunc, or nil.
 func (t *Tagged) GetItem(
-	ctx context.Context, key string, load spec.KeyLoader, o readopt.Options,
+	ctx context.Context, key string, load miss.KeyLoader, o readpolicy.Options,
 ) readthrough.Result {
 	// Record that the cache has a loader, for Health.Serving. Do it first, because read returns early if the tags
 	// cannot be read.
@@ -59,7 +58,7 @@ func (t *Tagged) GetItem(
 //     the older copy.
 //  4. If a generation was stale, so is the answer.
 func (t *Tagged) read(
-	ctx context.Context, key string, known []string, load spec.KeyLoader, o readopt.Options,
+	ctx context.Context, key string, known []string, load miss.KeyLoader, o readpolicy.Options,
 ) (hit *entries.Record, answer readthrough.Result) {
 	p, reader := t.items.Reads, t.reader(o, load != nil)
 	place := tags.Place{Tags: known}
@@ -71,7 +70,7 @@ func (t *Tagged) read(
 		return nil, readthrough.Result{Err: err}
 	}
 	if place.KnownMiss {
-		reader.Options.Flags |= readopt.KnownMiss
+		reader.Options.Flags |= readpolicy.KnownMiss
 	}
 	hash := p.HashJoined(place.Head[:], key)
 	q, isDefault := p.DefaultQuery(reader.Options, place.At)
@@ -102,13 +101,13 @@ func (t *Tagged) read(
 // reader returns the options with which the index reads the tags of an item. It copies the cache's BypassRedis into the
 // options, so that the bypass lasts for the whole read. Otherwise a read could skip its item's pending deletion during
 // the bypass, and then fetch the deleted value after the bypass has ended.
-func (t *Tagged) reader(o readopt.Options, hasLoader bool) tags.Reader {
-	o.Flags |= t.items.Reads.Flags() & readopt.BypassRedis
+func (t *Tagged) reader(o readpolicy.Options, hasLoader bool) tags.Reader {
+	o.Flags |= t.items.Reads.Flags() & readpolicy.BypassRedis
 	return tags.Reader{Options: o, Loads: hasLoader || t.items.Reads.Reloads() || !o.MayLoad(), StopsAtChanged: true}
 }
 
 // noteUnlocated records, for Health.Serving, a read that has failed before it reached the item.
-func (t *Tagged) noteUnlocated(o readopt.Options) {
+func (t *Tagged) noteUnlocated(o readpolicy.Options) {
 	if o.MayLoad() {
 		t.items.entry.LoaderInfo.NoteRead()
 	}
@@ -118,19 +117,19 @@ func (t *Tagged) noteUnlocated(o readopt.Options) {
 // turns off the warning of InvalidateTags.
 func (t *Tagged) noteTagMiss(name string, _ error) {
 	if keycodec.LooksLikePattern(name) && !tags.IsBuiltIn(name) {
-		t.items.Reads.Excuse(diag.PatternTag)
+		t.items.Reads.Excuse(miss.PatternTag)
 	}
 }
 
 // GetMany locates a batch of items, and reads those that it could locate. load is the loader of GetManyFunc, or nil.
 func (t *Tagged) GetMany(
-	ctx context.Context, keys []string, load spec.BatchLoader, o readopt.Options,
+	ctx context.Context, keys []string, load miss.BatchLoader, o readpolicy.Options,
 	items readthrough.Collector,
 ) error {
 	if load != nil && o.MayLoad() {
 		t.items.entry.LoaderInfo.NoteGetFunc()
 	}
-	own := spec.OwnLoader{Batch: load}
+	own := miss.OwnLoader{Batch: load}
 	var ofChanged []readthrough.Failure
 	if scope := deferral.Holding(ctx); scope != nil {
 		var changed []string
@@ -141,7 +140,7 @@ func (t *Tagged) GetMany(
 	reader := t.reader(o, load != nil)
 	locations, failures, knownMiss := t.index.LocateMany(ctx, keys, reader)
 	if knownMiss {
-		reader.Options.Flags |= readopt.KnownMiss
+		reader.Options.Flags |= readpolicy.KnownMiss
 	}
 	located := locations[:0]
 	var unlocated []readthrough.Failure
@@ -185,8 +184,8 @@ func (b byUserKey) Collect(location string, hit *entries.Record, value erased.Va
 func (t *Tagged) Warm(ctx context.Context, keys iter.Seq[string], options BulkOptions) error {
 	var failed error
 	err := t.items.Warm(ctx, func(yield func(string) bool) {
-		for batch := range lists.Batches(keys, spec.MaxBatch) {
-			reader := tags.Reader{Options: readopt.Options{Flags: readopt.Warming}}
+		for batch := range lists.Batches(keys, miss.MaxBatch) {
+			reader := tags.Reader{Options: readpolicy.Options{Flags: readpolicy.Warming}}
 			locations, failures, _ := t.index.LocateMany(ctx, batch, reader)
 			for i, location := range locations {
 				if failed = failures[i]; failed != nil || !yield(location) {
@@ -200,7 +199,7 @@ func (t *Tagged) Warm(ctx context.Context, keys iter.Seq[string], options BulkOp
 
 // Locate returns an item's location in the cache of the items, for Explain. It stores nothing.
 func (t *Tagged) Locate(ctx context.Context, key string) (items *Cache, location string, err error) {
-	reader := tags.Reader{Options: readopt.Options{Flags: readopt.NoStore}}
+	reader := tags.Reader{Options: readpolicy.Options{Flags: readpolicy.NoStore}}
 	location, err = t.index.Locate(ctx, key, reader)
 	return &t.items, location, err
 }

@@ -6,7 +6,6 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/dropin"
-	"github.com/go-nearcache/nearcache/internal/dropin/rueidisclient/retry"
 	"github.com/go-nearcache/nearcache/internal/wire/connector"
 )
 
@@ -16,7 +15,7 @@ type dedicatedClient struct {
 	rueidis.DedicatedClient
 	parent      *passThrough
 	replies     *dropin.Cache
-	retries     retry.Policy
+	retries     retryPolicy
 	transaction dropin.Transaction
 	hooks       messageHooks
 }

@@ -6,7 +6,6 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/base/background"
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/dropin"
 	"github.com/go-nearcache/nearcache/internal/reads/inflight"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -35,7 +34,7 @@ func (r *Client) joinOrLead(read *remoteRead, q *dropin.Query) (joined bool) {
 	name := r.replies.FlightName(read.parts, read.at)
 	begin := func(f *replyFlight) { f.miss = r.replies.Begin(read.parts, read.at, key, read.ttl) }
 	s := r.servers.Of("", key)
-	if cmdinfo.TTLUnit(read.parts) == 0 {
+	if dropin.TTLUnit(read.parts) == 0 {
 		f, leads := inflight.Join(&r.flights, name, inflight.Reader{From: s, NotBefore: q.NotBefore}, begin)
 		if leads {
 			read.flight, read.miss, read.checksRole = f, f.miss, !f.Confirmed

@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/base/errs"
 	"github.com/go-nearcache/nearcache/internal/base/ratelimit"
 	"github.com/go-nearcache/nearcache/internal/base/usercode"
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
+	"github.com/go-nearcache/nearcache/internal/dropin"
 	"github.com/go-nearcache/nearcache/internal/wire/rueidismsg"
 )
 
@@ -72,7 +72,7 @@ func TakeInvalidations(option *rueidis.ClientOption, logger *slog.Logger, evict 
 
 // tracksReads reports whether these CLIENT TRACKING options make Redis track more keys than those that DoCache reads.
 func tracksReads(options []string) bool {
-	return cmdinfo.HasOption(options, "OPTOUT") || cmdinfo.HasOption(options, "BCAST")
+	return dropin.HasOption(options, "OPTOUT") || dropin.HasOption(options, "BCAST")
 }
 
 // checkTrackingOptions refuses options with which OnInvalidations would get other keys than with rueidis.
@@ -81,10 +81,10 @@ func checkTrackingOptions(options []string) error {
 		return errs.Option("Redis.ClientTrackingOptions", fmt.Sprintf("%q", options), rule)
 	}
 	switch {
-	case cmdinfo.HasOption(options, "REDIRECT"):
+	case dropin.HasOption(options, "REDIRECT"):
 		return refused("must not have REDIRECT, which keeps invalidations from Redis.OnInvalidations: " +
 			"leave one of the two out")
-	case cmdinfo.HasOption(options, "NOLOOP") && !tracksReads(options):
+	case dropin.HasOption(options, "NOLOOP") && !tracksReads(options):
 		return refused("cannot have NOLOOP alone: the tracking connection also gets this node's own writes: " +
 			"add OPTOUT, or leave NOLOOP out")
 	}

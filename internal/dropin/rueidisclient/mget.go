@@ -9,12 +9,11 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/base/lists"
 	"github.com/go-nearcache/nearcache/internal/dropin"
-	"github.com/go-nearcache/nearcache/internal/dropin/rueidisclient/retry"
 	"github.com/go-nearcache/nearcache/internal/wire/conn"
 	"github.com/go-nearcache/nearcache/internal/wire/rueidismsg"
 )
 
-var errValueCount = fmt.Errorf("%.0wnearcache: MGET returned another number of values than it had keys", retry.ErrFinal)
+var errValueCount = fmt.Errorf("%.0wnearcache: MGET returned another number of values than it had keys", ErrFinal)
 
 // readMultiKey is one attempt of DoCache for commands with several keys or none. MGET and JSON.MGET share their cached
 // replies with GET and JSON.GET.
@@ -25,7 +24,7 @@ func (r *Client) readMultiKey(ctx context.Context, command rueidis.Cacheable, tt
 	switch {
 	case len(keys) == 0:
 		r.replies.CountUncached(1)
-		return r.doOnce(ctx, retry.Copy(r.B(), command))
+		return r.doOnce(ctx, copyForRetry(r.B(), command))
 	case !r.replies.OneSlot(keys):
 		return r.mgetAcrossSlots(ctx, each, keys, ttl)
 	}

@@ -6,7 +6,6 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
 	"github.com/go-nearcache/nearcache/internal/dropin"
 )
 
@@ -24,7 +23,7 @@ func (r *Client) add(ctx context.Context, b *batch, read remoteRead, q *dropin.Q
 		return err
 	}
 	key := read.key()
-	cacheable := read.ttl > 0 && r.replies.Tracks(key) && cmdinfo.Describe(read.parts).Is(cmdinfo.Cacheable)
+	cacheable := read.ttl > 0 && r.replies.Tracks(key) && dropin.DescribeCommand(read.parts).Is(dropin.Cacheable)
 	joined := false
 	if cacheable {
 		joined = r.joinOrLead(&read, q)
@@ -99,7 +98,7 @@ func (r *Client) readAll(ctx context.Context, multi []rueidis.CacheableTTL) (res
 	defer r.abandon(&b)
 	for i := range multi {
 		parts := multi[i].Cmd.Commands()
-		at := cmdinfo.KeyAt(parts)
+		at := dropin.KeyAt(parts)
 		if at == 0 {
 			r.flush(ctx, &b, &q, results)
 			results[i] = r.readMultiKey(ctx, multi[i].Cmd, multi[i].TTL)

@@ -8,7 +8,6 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/base/lists"
 	"github.com/go-nearcache/nearcache/internal/dropin"
-	"github.com/go-nearcache/nearcache/internal/dropin/rueidisclient/retry"
 	"github.com/go-nearcache/nearcache/internal/wire/connector"
 )
 
@@ -17,13 +16,13 @@ import (
 type passThrough struct {
 	rueidis.Client
 	replies *dropin.Cache
-	retries retry.Policy
+	retries retryPolicy
 	root    *Client // the drop-in client that the program has opened
 }
 
 // passThroughTo wraps a rueidis client: that of the whole deployment, or one from its Nodes method.
 func (r *Client) passThroughTo(redis rueidis.Client) passThrough {
-	retries := retry.Policy{Pool: r.servers, Client: redis, Disabled: r.config.DisableRetry}
+	retries := retryPolicy{Pool: r.servers, Client: redis, Disabled: r.config.DisableRetry}
 	return passThrough{Client: redis, replies: r.replies, retries: retries, root: r}
 }
 
@@ -67,13 +66,13 @@ func (p *passThrough) doMultiOnce(ctx context.Context, commands ...rueidis.Compl
 
 // DoCache sends a read to Redis.
 func (p *passThrough) DoCache(ctx context.Context, command rueidis.Cacheable, _ time.Duration) rueidis.RedisResult {
-	return p.Do(ctx, retry.Copy(p.B(), command))
+	return p.Do(ctx, copyForRetry(p.B(), command))
 }
 
 // DoMultiCache sends reads to Redis.
 func (p *passThrough) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL) []rueidis.RedisResult {
 	b := p.B() // the same for all commands, although a late start may replace it
-	commands := lists.Map(multi, func(c rueidis.CacheableTTL) rueidis.Completed { return retry.Copy(b, c.Cmd) })
+	commands := lists.Map(multi, func(c rueidis.CacheableTTL) rueidis.Completed { return copyForRetry(b, c.Cmd) })
 	return p.DoMulti(ctx, commands...)
 }
 

@@ -7,7 +7,6 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/go-nearcache/nearcache/internal/dropin/rueidisclient/retry"
 	"github.com/go-nearcache/nearcache/internal/wire/reply"
 	"github.com/go-nearcache/nearcache/internal/wire/rueidismsg"
 	"github.com/go-nearcache/nearcache/tracking"
@@ -74,7 +73,7 @@ func isSlotBatch(commands []rueidis.Completed) bool {
 	return true
 }
 
-var errReplyCount = fmt.Errorf("%.0wnearcache: Redis returned a wrong number of replies", retry.ErrFinal)
+var errReplyCount = fmt.Errorf("%.0wnearcache: Redis returned a wrong number of replies", ErrFinal)
 
 // elementsOf returns the elements of an array reply of the given length. For any other reply, it returns nil and a
 // failed result.

@@ -9,7 +9,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/go-nearcache/nearcache/internal/base/background"
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
+	"github.com/go-nearcache/nearcache/internal/dropin"
 )
 
 var errQueuedSubscription = errors.New("nearcache: a transaction cannot subscribe or unsubscribe: do that after EXEC")
@@ -24,7 +24,7 @@ func queuesSubscription(open bool, commands ...rueidis.Completed) bool {
 		if open && command.NoReply() {
 			return true
 		}
-		switch cmdinfo.Named(command.Commands()[0]).Name {
+		switch dropin.CommandNamed(command.Commands()[0]).Name {
 		case "MULTI":
 			open = true
 		case "EXEC", "DISCARD", "RESET":

@@ -11,7 +11,6 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/base/causal"
 	"github.com/go-nearcache/nearcache/internal/base/errs"
-	"github.com/go-nearcache/nearcache/internal/cache/readview"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -101,7 +100,7 @@ func (q *Query) WantsFence(s *servers.Server, result localcache.Result) bool {
 // A Reader repeats lookups in one view of L1, and applies the Rules.
 type Reader[V any] struct {
 	*Rules
-	View     readview.View[V]
+	View     View[V]
 	Refilled bool // the node refills L1 after a reconnect
 
 	LookedAgain atomic.Uint64

@@ -13,7 +13,6 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/base/background"
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/cache/names"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/internal/redis/touch"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -50,7 +49,7 @@ type Item struct {
 	Cache Cache
 	Name  string
 	Key   localcache.Key
-	Added names.Time // when the cache recorded Name
+	Added NameTime // when the cache recorded Name
 }
 
 // Progress counts the items of one batch that were requested, those that L1 holds again, and the bytes of their values.

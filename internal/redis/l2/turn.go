@@ -7,7 +7,6 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/base/background"
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/redis/order"
 	"github.com/go-nearcache/nearcache/internal/redis/pending"
 	"github.com/go-nearcache/nearcache/internal/wire/reply"
 )
@@ -16,7 +15,7 @@ import (
 // for late values. A write of values takes all of AwaitTurn's steps. Each wait returns nil, or one result per key.
 
 // lateValues are the kinds of writes that may still store a value.
-var lateValues = []order.Kind{order.Value, order.OverdueValue, order.Fill}
+var lateValues = []pending.WriteKind{pending.ValueWrite, pending.OverdueValue, pending.FillWrite}
 
 // HasUnfinished reports whether any write could make a later one wait. It costs two atomic loads.
 func (r *Store) HasUnfinished() bool { return r.HasPending() || !r.Order.IsEmpty() }
@@ -61,7 +60,7 @@ func (r *Store) AwaitDeletes(ctx context.Context, keys ...string) []error {
 				return failures
 			}
 		}
-		if err := cmp.Or(r.Order.Of(keys, order.Deletion).Wait(ctx)...); err != nil {
+		if err := cmp.Or(r.Order.Of(keys, pending.DeletionWrite).Wait(ctx)...); err != nil {
 			return slices.Repeat([]error{err}, len(keys))
 		}
 	}
@@ -70,11 +69,11 @@ func (r *Store) AwaitDeletes(ctx context.Context, keys ...string) []error {
 
 // awaitOverdueDeletions must be the last wait, because every other deletion can leave an overdue command behind.
 func (r *Store) awaitOverdueDeletions(ctx context.Context, keys []string) []error {
-	return r.awaitBriefly(ctx, r.Order.Of(keys, order.OverdueDeletion))
+	return r.awaitBriefly(ctx, r.Order.Of(keys, pending.OverdueDeletion))
 }
 
 // awaitBriefly waits for earlier writes, until ctx ends or for RemoteTimeout.
-func (r *Store) awaitBriefly(ctx context.Context, earlier order.Writes) []error {
+func (r *Store) awaitBriefly(ctx context.Context, earlier pending.Writes) []error {
 	if earlier.IsEmpty() {
 		return nil
 	}
@@ -133,8 +132,8 @@ func (r *Store) awaitOverwrite(ctx context.Context, keys ...string) (t turn) {
 		}
 	}
 	if len(replacing) > 0 {
-		var running order.Writes
-		running, t.release = r.Order.BeginAfter(order.Overwrite, order.Deletion, lists.Pick(keys, replacing))
+		var running pending.Writes
+		running, t.release = r.Order.BeginAfter(pending.Overwrite, pending.DeletionWrite, lists.Pick(keys, replacing))
 		for n, err := range r.awaitBriefly(ctx, running) {
 			t.failures[replacing[n]] = err
 		}

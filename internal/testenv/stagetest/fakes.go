@@ -8,12 +8,12 @@ import (
 	"sync"
 
 	"github.com/go-nearcache/nearcache/internal/base/errs"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/values/erased"
 	"github.com/go-nearcache/nearcache/internal/values/valuecodec"
 )
 
-// A Loader is a spec.KeyLoader of strings.
+// A Loader is a miss.KeyLoader of strings.
 type Loader func(ctx context.Context, key string) (string, error)
 
 // Load calls the function.
@@ -38,7 +38,7 @@ func newCodec(logger *slog.Logger) *valuecodec.Codec {
 	}
 }
 
-// plainErrors are the spec.Errors of a program whose Config.NotFound is ErrNotFound.
+// plainErrors are the miss.Errors of a program whose Config.NotFound is ErrNotFound.
 type plainErrors struct{}
 
 func (plainErrors) OfLoad(err error) error         { return err }
@@ -57,9 +57,9 @@ func (noEvents) Hit(string, bool)     {}
 func (noEvents) Miss(string)          {}
 func (noEvents) Loaded(string, error) {}
 
-type noRefresher struct{ spec.Refresher }
+type noRefresher struct{ miss.Refresher }
 
-func (noRefresher) MarkPending(spec.DueItem) bool { return false }
+func (noRefresher) MarkPending(miss.DueItem) bool { return false }
 
 // goroutines is the flight.Lifetime of a cache that is never closed.
 type goroutines struct{ sync.WaitGroup }

@@ -5,8 +5,6 @@ import (
 	"log/slog"
 	"testing"
 	"time"
-
-	"github.com/go-nearcache/nearcache/internal/ctxvalue"
 )
 
 func TestScopedLoadStartsOnlyBeforeItsDeadline(t *testing.T) {
@@ -33,7 +31,7 @@ func TestRequestsOfOneShapeShareAStandIn(t *testing.T) {
 		return keys.Borrow(context.WithValue(context.Background(), k, v)).StandIn()
 	}
 	first := bare("tenant", "acme")
-	if got := first.peek(key("tenant")); got.Data != nil || got.Kind != ctxvalue.Plain {
+	if got := first.peek(key("tenant")); got.Data != nil || got.Kind != Plain {
 		t.Errorf("the request keeps %+v", got)
 	}
 	if bare("tenant", "globex") != first {
@@ -54,12 +52,12 @@ func TestMergedStandInWithholdsWhatAnyReaderHas(t *testing.T) {
 	none := context.Background()
 	listed := Merge([]*Request{standIn(none, "a", slog.Default()), standIn(none, "a", "acme"), standIn(none, "b", slog.Default())})
 	partial := Merge([]*Request{standIn(none, "a", "acme"), standIn(opaque{none}, "b", nil)})
-	for name, test := range map[string]struct{ got, want ctxvalue.Value }{
-		"a logger and a tenant": {listed.peek(key("a")), ctxvalue.Value{Kind: ctxvalue.Plain, State: ctxvalue.Withheld}},
-		"a logger":              {listed.peek(key("b")), ctxvalue.Value{Kind: ctxvalue.Logger, State: ctxvalue.Withheld}},
-		"no reader has it":      {listed.peek(key("c")), ctxvalue.Value{}},
-		"one reader has it":     {partial.peek(key("a")), ctxvalue.Value{Kind: ctxvalue.Plain, State: ctxvalue.Withheld}},
-		"one reader may":        {partial.peek(key("c")), ctxvalue.Value{State: ctxvalue.Lost}},
+	for name, test := range map[string]struct{ got, want Value }{
+		"a logger and a tenant": {listed.peek(key("a")), Value{Kind: Plain, State: Withheld}},
+		"a logger":              {listed.peek(key("b")), Value{Kind: Logger, State: Withheld}},
+		"no reader has it":      {listed.peek(key("c")), Value{}},
+		"one reader has it":     {partial.peek(key("a")), Value{Kind: Plain, State: Withheld}},
+		"one reader may":        {partial.peek(key("c")), Value{State: Lost}},
 	} {
 		if test.got != test.want {
 			t.Errorf("%s: %+v, want %+v", name, test.got, test.want)

@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
-
-	"github.com/go-nearcache/nearcache/internal/ctxvalue"
 )
 
 // A Request has the context values of one call. As a context it never ends, and is safe to use after that call.
@@ -20,7 +18,7 @@ type Request struct {
 	standIn  bool            // it has no values and no caller, and serves a background load: see detached.go
 
 	mu      sync.Mutex
-	copies  []ctxvalue.Entry
+	copies  []Entry
 	covered int             // how many of the context keys in Keys.read Leave has copied from rest
 	rest    context.Context // the caller's context layers that cannot list their values; nil if none, or if lost
 	hasLost bool            // the caller has returned, so the uncopied values of its context are gone
@@ -35,7 +33,7 @@ func (k *Keys) Borrow(ctx context.Context) *Request {
 	if deadline, limited := ctx.Deadline(); limited {
 		r.deadline = deadline
 	}
-	r.copies, r.rest = ctxvalue.CopyAll(ctx)
+	r.copies, r.rest = CopyAll(ctx)
 	if r.rest != nil {
 		r.outer, _ = r.rest.Value(loadKey{}).(*Load)
 	}
@@ -70,10 +68,10 @@ func (r *Request) dropRest() {
 	}
 	learned := r.keys.read.all()
 	for _, key := range learned {
-		r.copies = append(r.copies, ctxvalue.Entry{Key: key, Value: r.fromRest(key)})
+		r.copies = append(r.copies, Entry{Key: key, Value: r.fromRest(key)})
 	}
 	r.covered = len(learned)
-	span, _ := ctxvalue.CopyAll(trace.ContextWithSpan(context.Background(), trace.SpanFromContext(r.rest)))
+	span, _ := CopyAll(trace.ContextWithSpan(context.Background(), trace.SpanFromContext(r.rest)))
 	r.copies = append(r.copies, span...)
 	r.rest, r.hasLost = nil, true
 }
@@ -87,7 +85,7 @@ func (r *Request) Value(key any) any {
 }
 
 // find returns the value of a context key. For a read inside a loader, it may return the outer load to ask instead.
-func (r *Request) find(key any) (ctxvalue.Value, *Load) {
+func (r *Request) find(key any) (Value, *Load) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range r.copies {
@@ -96,29 +94,29 @@ func (r *Request) find(key any) (ctxvalue.Value, *Load) {
 		}
 	}
 	if r.hasLost {
-		return ctxvalue.Value{State: ctxvalue.Lost}, nil
+		return Value{State: Lost}, nil
 	}
 	switch rest := r.rest.(type) {
 	case nil:
-		return ctxvalue.Value{}, nil
+		return Value{}, nil
 	case *Load:
-		return ctxvalue.Value{}, rest
+		return Value{}, rest
 	default:
 		return r.fromRest(key), nil
 	}
 }
 
 // fromRest looks up a key in another library's context. There, nil may mean a value that DetachedRefresh hides.
-func (r *Request) fromRest(key any) ctxvalue.Value {
+func (r *Request) fromRest(key any) Value {
 	data := r.rest.Value(key)
 	if data == nil && r.outer != nil && r.outer.hides(key) {
 		return r.outer.origin.peek(key)
 	}
-	return ctxvalue.CopyOf(data)
+	return CopyOf(data)
 }
 
 // peek looks up a context value without side effects.
-func (r *Request) peek(key any) ctxvalue.Value {
+func (r *Request) peek(key any) Value {
 	v, outer := r.find(key)
 	if outer != nil {
 		v = outer.origin.peek(key)
@@ -127,7 +125,7 @@ func (r *Request) peek(key any) ctxvalue.Value {
 }
 
 // take is peek for a loader. It also tells the loads whose loaders have made this read.
-func (r *Request) take(key any) ctxvalue.Value {
+func (r *Request) take(key any) Value {
 	v, outer := r.find(key)
 	isHidden := v.IsMissing() && r.outer != nil && r.outer.hides(key)
 	if outer != nil {

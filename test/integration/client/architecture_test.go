@@ -103,8 +103,8 @@ func TestDerivedAndMirrorImportNoPipeline(t *testing.T) {
 	t.Parallel()
 	packages := productPackages(t)
 	for _, name := range []string{"derived", "mirror"} {
-		if !slices.Contains(packages[name], module+"/internal/cache/readopt") {
-			t.Errorf("package %s does not import package readopt", name)
+		if !slices.Contains(packages[name], module+"/internal/reads/readpolicy") {
+			t.Errorf("package %s does not import package readpolicy", name)
 		}
 		for _, imported := range packages[name] {
 			if strings.HasPrefix(imported, module+"/internal/cache/readthrough") {

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
+	"github.com/go-nearcache/nearcache/internal/dropin"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
@@ -36,7 +36,7 @@ func TestFactCommandKeys(t *testing.T) {
 	Check(t, err)
 	for _, description := range commands.([]any) {
 		fields := description.([]any)
-		command, firstKey, lastKey := cmdinfo.Named(fields[0].(string)), fields[3].(int64), fields[4].(int64)
+		command, firstKey, lastKey := dropin.CommandNamed(fields[0].(string)), fields[3].(int64), fields[4].(int64)
 		has := func(flag any) bool { return slices.Contains(fields[2].([]any), flag) }
 		hasOneKey := firstKey == 1 && lastKey == 1 && !has("movablekeys")
 		writesKeys := has("write") && (firstKey > 0 || has("movablekeys"))
@@ -45,9 +45,9 @@ func TestFactCommandKeys(t *testing.T) {
 		case has("module"): // modules do not declare their keys reliably
 		case call >= 0:
 			compareKeys(t, server, strings.Fields(multiKeyWrites[call]))
-		case hasOneKey && !command.Is(cmdinfo.OneKey|cmdinfo.NoKeys):
+		case hasOneKey && !command.Is(dropin.OneKey|dropin.NoKeys):
 			t.Errorf("%s has one key, but lacks OneKey", command.Name)
-		case has("readonly") && firstKey > 0 && !command.Is(cmdinfo.ReadOnly):
+		case has("readonly") && firstKey > 0 && !command.Is(dropin.ReadOnly):
 			t.Errorf("%s only reads its keys, but lacks ReadOnly", command.Name)
 		case writesKeys && !hasOneKey:
 			t.Errorf("%s writes several keys: add a call to multiKeyWrites", command.Name)
@@ -58,13 +58,13 @@ func TestFactCommandKeys(t *testing.T) {
 func compareKeys(t *testing.T, server *redistest.Server, parts []string) {
 	want, err := new(server.Do(t, append([]string{"COMMAND", "GETKEYS"}, parts...)...)).AsStrSlice()
 	Check(t, err)
-	possible := cmdinfo.PossibleKeys(cmdinfo.Describe(parts), parts)
+	possible := dropin.PossibleKeys(dropin.DescribeCommand(parts), parts)
 	got := lists.Filter(possible, func(arg string) bool { return strings.HasPrefix(arg, "k:") })
 	slices.Sort(want)
 	if !slices.Equal(got, want) {
 		t.Errorf("%q has the keys %q, want %q", parts, got, want)
 	}
 	for n := range parts { // a call with too few arguments must not panic
-		cmdinfo.PossibleKeys(cmdinfo.Describe(parts[:n+1]), parts[:n+1])
+		dropin.PossibleKeys(dropin.DescribeCommand(parts[:n+1]), parts[:n+1])
 	}
 }

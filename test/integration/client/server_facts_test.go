@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/go-nearcache/nearcache/internal/cache/cmdinfo"
+	"github.com/go-nearcache/nearcache/internal/dropin"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 	"github.com/go-nearcache/nearcache/internal/wire/reply"
@@ -109,7 +109,7 @@ func TestFactCommandTraits(t *testing.T) {
 	Check(t, err)
 	for _, description := range commands.([]any) {
 		fields := description.([]any)
-		command, firstKey, lastKey := cmdinfo.Named(fields[0].(string)), fields[3].(int64), fields[4].(int64)
+		command, firstKey, lastKey := dropin.CommandNamed(fields[0].(string)), fields[3].(int64), fields[4].(int64)
 		has := func(flag any) bool { return slices.Contains(fields[2].([]any), flag) }
 		if has("module") {
 			continue // modules do not declare their keys reliably
@@ -118,15 +118,15 @@ func TestFactCommandTraits(t *testing.T) {
 		hasOneKey := firstKey == 1 && lastKey == 1 && !has("movablekeys")
 		takesElement := strings.Contains(command.Name, "POP") || strings.Contains(command.Name[1:], "MOVE")
 		switch {
-		case has("write") && command.Is(cmdinfo.ReadOnly):
+		case has("write") && command.Is(dropin.ReadOnly):
 			t.Errorf("%s writes, but is ReadOnly", command.Name)
-		case has("write") && !hasKeys && !command.Is(cmdinfo.Flushes):
+		case has("write") && !hasKeys && !command.Is(dropin.Flushes):
 			t.Errorf("%s writes without naming keys, but lacks Flushes", command.Name)
-		case hasKeys && command.Is(cmdinfo.NoKeys) && !has("pubsub"):
+		case hasKeys && command.Is(dropin.NoKeys) && !has("pubsub"):
 			t.Errorf("%s has keys, but is NoKeys", command.Name)
-		case !hasOneKey && command.Is(cmdinfo.OneKey):
+		case !hasOneKey && command.Is(dropin.OneKey):
 			t.Errorf("%s has other keys than its first argument, but is OneKey", command.Name)
-		case hasKeys && (takesElement || has("blocking")) && !command.Is(cmdinfo.Synchronizes):
+		case hasKeys && (takesElement || has("blocking")) && !command.Is(dropin.Synchronizes):
 			t.Errorf("%s serves queues, but lacks Synchronizes", command.Name)
 		}
 	}

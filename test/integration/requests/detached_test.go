@@ -13,8 +13,8 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/derived"
-	"github.com/go-nearcache/nearcache/internal/cache/readopt"
 	"github.com/go-nearcache/nearcache/internal/extension"
+	"github.com/go-nearcache/nearcache/internal/reads/readpolicy"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -176,7 +176,7 @@ func TestDetachedLookupOfAReadersValueIsLogged(t *testing.T) {
 					read := func() {
 						ctx, end := frameworks[f](t, "a")
 						defer end()
-						ctx = extension.WithOptions(traced(withLogger(ctx), 1), readopt.Options{})
+						ctx = extension.WithOptions(traced(withLogger(ctx), 1), readpolicy.Options{})
 						Check(t, errorOf(cache.Get(ctx, "a")))
 					}
 					for range 2 {

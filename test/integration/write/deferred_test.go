@@ -13,7 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/broadcast"
-	"github.com/go-nearcache/nearcache/internal/redis/repeat"
+	"github.com/go-nearcache/nearcache/internal/redis/pending"
 	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
@@ -225,7 +225,7 @@ func TestDeferredInvalidationFollowsTheCommit(t *testing.T) {
 		p.wantEverywhere(t, "new")
 
 		loads := p.loads.Load()
-		time.Sleep(2 * repeat.Delay)
+		time.Sleep(2 * pending.RepeatDelay)
 		p.wantEverywhere(t, "new")
 		if more := p.loads.Load() - loads; more != 0 {
 			t.Errorf("%d further loads after a successful transaction", more)
@@ -260,7 +260,7 @@ func TestDeferredInvalidationIsRepeatedAfterAFailure(t *testing.T) {
 			p.wantEverywhere(t, before)
 			time.Sleep(commitLag)
 			p.rows.Store(lateKey, name)
-			time.Sleep(repeat.Delay)
+			time.Sleep(pending.RepeatDelay)
 			p.wantEverywhere(t, name)
 			before = name
 		}

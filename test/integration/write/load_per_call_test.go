@@ -8,7 +8,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
-	"github.com/go-nearcache/nearcache/internal/redis/repeat"
+	"github.com/go-nearcache/nearcache/internal/redis/pending"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -39,7 +39,7 @@ func TestLoadPerCallLeavesNoStaleItemAfterALateCommit(t *testing.T) {
 				time.Sleep(commitLag)
 				wantWithLoader(t, reader, source, "old")
 				source.Set(lateKey, "new")
-				time.Sleep(repeat.Delay)
+				time.Sleep(pending.RepeatDelay)
 				wantWithLoader(t, reader, source, "new")
 			})
 		}
@@ -58,7 +58,7 @@ func TestOnlyLoadPerCallLetsARepeatDeleteAnotherNodesWrite(t *testing.T) {
 			_ = deleter.Delete(endedContext(t), lateKey)
 			time.Sleep(commitLag)
 			Check(t, writer.Set(t.Context(), lateKey, "book"))
-			time.Sleep(3 * repeat.Delay)
+			time.Sleep(3 * pending.RepeatDelay)
 			wantWithLoader(t, deleter, source, want)
 		})
 	}

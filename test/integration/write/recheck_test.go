@@ -8,14 +8,14 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
-	"github.com/go-nearcache/nearcache/internal/redis/repeat"
+	"github.com/go-nearcache/nearcache/internal/redis/pending"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
 // These tests cover the writes that have a transaction in their context, but no scope.
 
 const (
-	lastRecheck = 10 * repeat.Delay
+	lastRecheck = 10 * pending.RepeatDelay
 	noWait      = 100 * time.Millisecond // more than the round trips of a few calls
 )
 
@@ -39,9 +39,9 @@ func TestInvalidationInATransactionIsRepeated(t *testing.T) {
 		lasts, settles time.Duration
 		endsRequest    bool
 	}{
-		"a short transaction": {lasts: noWait, settles: repeat.Delay},
-		"a long one":          {lasts: 4 * repeat.Delay, settles: repeat.Delay, endsRequest: true},
-		"a lasting context":   {lasts: 4 * repeat.Delay, settles: lastRecheck},
+		"a short transaction": {lasts: noWait, settles: pending.RepeatDelay},
+		"a long one":          {lasts: 4 * pending.RepeatDelay, settles: pending.RepeatDelay, endsRequest: true},
+		"a lasting context":   {lasts: 4 * pending.RepeatDelay, settles: lastRecheck},
 	} {
 		t.Run(name, func(t *testing.T) {
 			forEachDeferredCall(t, func(t *testing.T, p *deferredPair) {
@@ -66,11 +66,11 @@ func TestShortRequestDoesNotEndTheRecheckOfALongOne(t *testing.T) {
 		short, endShort := request(t)
 		Check(t, errors.Join(p.invalidate(long), p.invalidate(short)))
 		endShort()
-		time.Sleep(4 * repeat.Delay)
+		time.Sleep(4 * pending.RepeatDelay)
 		p.wantEverywhere(t, "old")
 		p.rows.Store(lateKey, "new")
 		endLong()
-		time.Sleep(repeat.Delay)
+		time.Sleep(pending.RepeatDelay)
 		p.wantEverywhere(t, "new")
 	})
 }
@@ -189,7 +189,7 @@ func TestStoreInATransactionIsRechecked(t *testing.T) {
 		_, cache := open(t)
 		ctx, _ := request(t)
 		Check(t, cache.Set(ctx, lateKey, "rolled back"))
-		time.Sleep(repeat.Delay + noWait)
+		time.Sleep(pending.RepeatDelay + noWait)
 		Want(t, cache, lateKey, "old")
 	})
 	RunVirtual(t, "another request's invalidation before the commit", func(t *testing.T) {
@@ -199,7 +199,7 @@ func TestStoreInATransactionIsRechecked(t *testing.T) {
 		Want(t, cache, lateKey, "old")
 		db.rows.Store(lateKey, "new")
 		end()
-		time.Sleep(repeat.Delay + noWait)
+		time.Sleep(pending.RepeatDelay + noWait)
 		Want(t, cache, lateKey, "new")
 	})
 	RunVirtual(t, "a context that ends long before the commit", func(t *testing.T) {
@@ -207,7 +207,7 @@ func TestStoreInATransactionIsRechecked(t *testing.T) {
 		ctx, end := request(t)
 		Check(t, cache.Set(ctx, lateKey, "new"))
 		end()
-		time.Sleep(4 * repeat.Delay)
+		time.Sleep(4 * pending.RepeatDelay)
 		Want(t, cache, lateKey, "old")
 		db.rows.Store(lateKey, "new")
 		time.Sleep(lastRecheck)
@@ -245,7 +245,7 @@ func TestOneOverlapDoesNotProlongLaterRechecks(t *testing.T) {
 			Check(t, cache.Invalidate(ctx, lateKey))
 			end()
 			endOverlapping()
-			readFor(t, cache, 8*repeat.Delay)
+			readFor(t, cache, 8*pending.RepeatDelay)
 		}
 		if loads := db.loads.Load(); loads > 20 {
 			t.Errorf("eleven invalidations have cost %d loads, want at most 20", loads)
@@ -269,7 +269,7 @@ func TestManyShortRequestsDoNotEndTheRecheckOfALongOne(t *testing.T) {
 		for _, end := range ends {
 			end()
 		}
-		readFor(t, cache, 4*repeat.Delay)
+		readFor(t, cache, 4*pending.RepeatDelay)
 		db.rows.Store(lateKey, "new")
 		time.Sleep(lastRecheck)
 		Want(t, cache, lateKey, "new")
@@ -284,11 +284,11 @@ func TestScopeInsideItsTransactionIsRechecked(t *testing.T) {
 			defer time.Sleep(2 * lastRecheck)
 			return p.invalidate(ctx)
 		}))
-		time.Sleep(2 * repeat.Delay)
+		time.Sleep(2 * pending.RepeatDelay)
 		p.wantEverywhere(t, "old")
 		p.rows.Store(lateKey, "new")
 		end()
-		time.Sleep(repeat.Delay)
+		time.Sleep(pending.RepeatDelay)
 		p.wantEverywhere(t, "new")
 	})
 }
@@ -321,7 +321,7 @@ func TestWriteInAScopeInsideItsTransactionIsRecheckedAndLogged(t *testing.T) {
 			if c.through { // their recheck has a last round, and so needs no context that lasts until the commit
 				end()
 			}
-			readFor(t, cache, 4*repeat.Delay)
+			readFor(t, cache, 4*pending.RepeatDelay)
 			db.rows.Store(lateKey, "new")
 			end()
 			time.Sleep(lastRecheck)

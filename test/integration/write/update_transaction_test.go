@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/redis/repeat"
+	"github.com/go-nearcache/nearcache/internal/redis/pending"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -170,7 +170,7 @@ func TestRefusedUpdateThatIsCommittedLeavesNoOldRow(t *testing.T) {
 		Want(t, cache, lateKey, "old")
 		db.rows.Store(lateKey, "new")
 		end()
-		time.Sleep(repeat.Delay + noWait)
+		time.Sleep(pending.RepeatDelay + noWait)
 		Want(t, cache, lateKey, "new")
 	})
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/internal/redis/memory"
 	"github.com/go-nearcache/nearcache/internal/redis/pending"
-	"github.com/go-nearcache/nearcache/internal/redis/repeat"
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
 )
 
@@ -106,13 +105,13 @@ func TestWaitPendingEndsWithTheSecondDeletionOnABusyNode(t *testing.T) {
 				defer traffic.Wait()
 				traffic.Go(func() {
 					for i := range 5 {
-						time.Sleep(repeat.Delay / 4)
+						time.Sleep(pending.RepeatDelay / 4)
 						_ = cache.Delete(endedContext(t), fmt.Sprint("8/", i%2))
 					}
 				})
 				began := time.Now()
-				Check(t, waitPendingFor(t, client, repeat.Delay+50*time.Millisecond))
-				if took := time.Since(began); took < repeat.Delay-time.Millisecond {
+				Check(t, waitPendingFor(t, client, pending.RepeatDelay+50*time.Millisecond))
+				if took := time.Since(began); took < pending.RepeatDelay-time.Millisecond {
 					t.Errorf("WaitPending returned after %v, before the second deletion", took)
 				}
 			})

@@ -1,12 +1,12 @@
 package entries
 
 import (
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // MayServe reports whether there is a last good value, and the node is sure enough that its item was not deleted.
-func (c *Cache) MayServe(key string, last spec.LastGood, asked localcache.Instant, asksRedis bool) bool {
+func (c *Cache) MayServe(key string, last miss.LastGood, asked localcache.Instant, asksRedis bool) bool {
 	switch {
 	case last.Value.Empty():
 		return false
@@ -20,6 +20,6 @@ func (c *Cache) MayServe(key string, last spec.LastGood, asked localcache.Instan
 }
 
 // IsProven reports whether the item of a last good value is known to have existed within MaxStaleness of asked.
-func (c *Cache) IsProven(last spec.LastGood, asked localcache.Instant) bool {
+func (c *Cache) IsProven(last miss.LastGood, asked localcache.Instant) bool {
 	return last.ProvenUntil >= asked.Add(-c.MaxStaleness)
 }

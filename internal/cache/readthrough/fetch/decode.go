@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/go-nearcache/nearcache/internal/base/errs"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/values/erased"
@@ -15,7 +15,7 @@ import (
 // Interpret decodes a flight's reply and sets its next step. The returned outcome is valid if that step is Finish. A
 // value that does not decode or has expired counts as missing, so that a load replaces it. So does a not-found
 // result from before a crash.
-func (fr *Fetcher) Interpret(ctx context.Context, f *Fetch, followed bool) (o plan.Outcome) {
+func (fr *Fetcher) Interpret(ctx context.Context, f *Fetch, followed bool) (o miss.Outcome) {
 	in := fr.stepInputOf(f)
 	o.Reply, o.Followed = &f.Reply, followed
 	switch f.Reply.State {
@@ -23,7 +23,7 @@ func (fr *Fetcher) Interpret(ctx context.Context, f *Fetch, followed bool) (o pl
 		o.Value, o.Expired, o.Err = fr.decode(ctx, f)
 		in.usable = o.Err == nil && !o.Expired
 		// A refresh loads only a value that is due, and leaves any other to readers.
-		if fr.plan.Rules.Loading == plan.ForRefresh {
+		if fr.plan.Rules.Loading == miss.ForRefresh {
 			in.usable = o.Err != nil || !fr.L1.Due(f.ItemKey, &f.Reply)
 			if !in.usable {
 				f.Previous = o.Value
@@ -43,11 +43,11 @@ func (fr *Fetcher) Interpret(ctx context.Context, f *Fetch, followed bool) (o pl
 		o.Err = errs.ErrNotFound
 		fr.plan.Count(&fr.Counts.RemoteMisses)
 	case l2.Refused:
-		o.Err, o.Failure.Kind = f.Reply.Err, plan.WrongType
+		o.Err, o.Failure.Kind = f.Reply.Err, miss.WrongType
 		fr.plan.Count(&fr.Counts.RemoteErrors)
 	case l2.Unavailable:
 		if send.Expired(ctx) {
-			o.Err = plan.ContextError(ctx)
+			o.Err = miss.ContextError(ctx)
 			in.cutOff, in.closed = true, errors.Is(o.Err, errs.ErrClosed)
 		} else {
 			fr.plan.Count(&fr.Counts.RemoteErrors)
@@ -74,7 +74,7 @@ func (fr *Fetcher) decode(ctx context.Context, f *Fetch) (value erased.Value, ex
 	decoded, err := fr.Codec.DecodeChanged(f.Reply.Data, fr.FormerValue(f))
 	if err != nil {
 		fr.countUndecoded(err)
-		if fr.plan.Foreground || fr.plan.Rules.Loading == plan.ForWriter {
+		if fr.plan.Foreground || fr.plan.Rules.Loading == miss.ForWriter {
 			err = fr.Codec.Report(ctx, f.ItemKey, f.Reply.Data, err)
 		}
 		return erased.Value{}, false, err
@@ -82,7 +82,7 @@ func (fr *Fetcher) decode(ctx context.Context, f *Fetch) (value erased.Value, ex
 	fr.TakeValue(f, decoded)
 	value = decoded.Value
 	// A refresh leaves expired values to readers.
-	rejectsExpired := !fr.plan.TrustsRedis() && fr.plan.Rules.Loading != plan.ForRefresh
+	rejectsExpired := !fr.plan.TrustsRedis() && fr.plan.Rules.Loading != miss.ForRefresh
 	if fr.plan.Rules.FillsL1 || rejectsExpired {
 		f.entry, expired = fr.Expiry.OfFetched(f.ItemKey, value)
 	}
@@ -117,7 +117,7 @@ func (fr *Fetcher) countUndecoded(err error) {
 }
 
 // endNoLoad turns a reply that has neither an answer nor a failure into ErrNotCached.
-func (fr *Fetcher) endNoLoad(o plan.Outcome) plan.Outcome {
+func (fr *Fetcher) endNoLoad(o miss.Outcome) miss.Outcome {
 	switch o.Reply.State {
 	case l2.Missing, l2.NoRedis:
 	case l2.Leased:
@@ -134,5 +134,5 @@ func (fr *Fetcher) endNoLoad(o plan.Outcome) plan.Outcome {
 	default:
 		return o
 	}
-	return plan.Outcome{Reply: o.Reply, Err: errs.ErrNotCached, Failure: plan.Failure{Kind: plan.Uncached}}
+	return miss.Outcome{Reply: o.Reply, Err: errs.ErrNotCached, Failure: miss.Failure{Kind: miss.Uncached}}
 }

@@ -1,8 +1,7 @@
 package fetch
 
 import (
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/reads/expiry"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -37,7 +36,7 @@ func (fr *Fetcher) ReleaseLastGood(f *Fetch) {
 
 // SaveLastGood passes a result to fail-safe, which saves last good values. Call it before the flight's readers get the
 // result.
-func (fr *Fetcher) SaveLastGood(f *Fetch, o plan.Outcome, entry expiry.Entry, reply *l2.Reply, loaded bool) {
+func (fr *Fetcher) SaveLastGood(f *Fetch, o miss.Outcome, entry expiry.Entry, reply *l2.Reply, loaded bool) {
 	if !fr.plan.SavesLastGood || o.Err == nil && entry.NoStore {
 		return
 	}
@@ -49,7 +48,7 @@ func (fr *Fetcher) SaveLastGood(f *Fetch, o plan.Outcome, entry expiry.Entry, re
 	if !loaded && f.From.Primary != nil {
 		asOf = min(asOf, fr.plan.NotBefore) // a replica may not have applied the deletions since NotBefore
 	}
-	fr.FailSafe.Observe(spec.Observation{
+	fr.FailSafe.Observe(miss.Observation{
 		Key: f.ItemKey, Hash: f.Key, Token: f.lastGood.Load(),
 		Value: o.Value, Bytes: f.Bytes, Absent: o.Absent, Err: o.Err, Doubtful: o.Doubtful(),
 		Loaded: loaded, Fetched: asOf, Expires: reply.Fetched.Add(ttl),

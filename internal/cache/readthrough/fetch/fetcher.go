@@ -3,11 +3,8 @@ package fetch
 import (
 	"context"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/diag"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/reads/inflight"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/internal/reads/predict"
@@ -18,10 +15,10 @@ import (
 
 // An Env is what the fetchers of one cache use.
 type Env struct {
-	*spec.Spec
-	*diag.Notes
+	*miss.Spec
+	*miss.Notes
 	L1            *entries.Cache
-	Board         *board.Board
+	Board         *miss.Board
 	Redis         Redis
 	Registrations interface{ End(key string) }  // see l2.Registrations
 	LoaderInfo    interface{ HasLoader() bool } // see node.LoaderInfo
@@ -42,13 +39,13 @@ type Redis interface {
 // A Fetcher makes the fetches of one read.
 type Fetcher struct {
 	*Env
-	plan     *plan.Plan
-	caller   *plan.Loan
+	plan     *miss.Plan
+	caller   *miss.Loan
 	timeouts send.Timeouts
 }
 
 // New returns the Fetcher of a read.
-func New(env *Env, pl *plan.Plan, caller *plan.Loan) Fetcher {
+func New(env *Env, pl *miss.Plan, caller *miss.Loan) Fetcher {
 	return Fetcher{Env: env, plan: pl, caller: caller}
 }
 
@@ -66,7 +63,7 @@ func (fr *Fetcher) Fetch(ctx context.Context, fetches []*Fetch) (replied bool) {
 
 // Resolve decodes a reply, caches its item, and returns the flight's next step. The outcome is valid if that step
 // is Finish. followed means that the flight has waited for a load.
-func (fr *Fetcher) Resolve(ctx context.Context, f *Fetch, followed bool) (Step, plan.Outcome) {
+func (fr *Fetcher) Resolve(ctx context.Context, f *Fetch, followed bool) (Step, miss.Outcome) {
 	o := fr.Interpret(ctx, f, followed)
 	fr.compareReply(f)
 	switch f.Step {

@@ -9,9 +9,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearcache/nearcache/internal/base/errs"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/fetch"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/testenv/stagetest"
@@ -21,8 +20,8 @@ import (
 
 var errDown = errors.New("the server is down")
 
-func newFetcher(t *testing.T, c *stagetest.Cache, pl *plan.Plan) *fetch.Fetcher {
-	return new(fetch.New(&c.Fetching, pl, new(plan.LoanOf(t.Context(), c.Contexts))))
+func newFetcher(t *testing.T, c *stagetest.Cache, pl *miss.Plan) *fetch.Fetcher {
+	return new(fetch.New(&c.Fetching, pl, new(miss.LoanOf(t.Context(), c.Contexts))))
 }
 
 func TestAReplyDecidesTheNextStep(t *testing.T) {
@@ -107,7 +106,7 @@ func TestARunningLoadPreventsANewToken(t *testing.T) {
 		c := stagetest.New(t)
 		fetcher := newFetcher(t, c, c.Plan(&store.LeaseStrategy))
 		f := c.NewFetch(fetcher, "k")
-		c.Board.Loads.Claim(f.Key, trace.SpanContext{}, board.SharedResult{})
+		c.Board.Loads.Claim(f.Key, trace.SpanContext{}, miss.SharedResult{})
 		c.Push("k")
 		if renewed := fetcher.TurnToPrimary(f); renewed {
 			t.Error("the token is renewed")

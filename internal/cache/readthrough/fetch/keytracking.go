@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readopt"
+	"github.com/go-nearcache/nearcache/internal/reads/readpolicy"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 )
@@ -22,7 +22,7 @@ import (
 // invalidation at its end.
 func (fr *Fetcher) withRegistration(ctx context.Context, fetches []*Fetch, needsPush bool) context.Context {
 	switch {
-	case !fr.Servers.Capabilities().RegistersKeys, fr.L1.Switches.Flags()&readopt.Untracked != 0:
+	case !fr.Servers.Capabilities().RegistersKeys, fr.L1.Switches.Flags()&readpolicy.Untracked != 0:
 		return ctx
 	case (fr.plan.LeasesMissing() || fr.plan.Expected) && !slices.ContainsFunc(fetches, fr.skipsWrite):
 		return send.Registering(ctx, send.AllKeys)

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"errors"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
@@ -23,7 +23,7 @@ const (
 // stepInput is what nextStep decides from.
 type stepInput struct {
 	// These fields come from the read's plan.
-	loading     plan.LoadPolicy
+	loading     miss.LoadPolicy
 	loads       bool // the read has a loader
 	waits       bool // see Plan.Waits
 	trustsRedis bool // see Plan.TrustsRedis
@@ -39,7 +39,7 @@ type stepInput struct {
 
 // nextStep decides what a flight does after a fetch.
 func nextStep(in stepInput) Step {
-	loadsMissing := in.loads && in.loading != plan.ForRefresh // a refresh leaves a missing key to readers
+	loadsMissing := in.loads && in.loading != miss.ForRefresh // a refresh leaves a missing key to readers
 	switch in.reply {
 	case l2.Held:
 		if in.usable {
@@ -52,9 +52,9 @@ func nextStep(in stepInput) Step {
 		return atLease(in, loadsMissing)
 	case l2.Unavailable:
 		switch {
-		case in.cutOff && in.loading == plan.ForAllReaders && !in.closed:
+		case in.cutOff && in.loading == miss.ForAllReaders && !in.closed:
 			return FetchAgain
-		case !in.cutOff && loadsMissing && in.loading != plan.ForWriter:
+		case !in.cutOff && loadsMissing && in.loading != miss.ForWriter:
 			return LoadWithoutLease
 		}
 	}
@@ -65,7 +65,7 @@ func loadIf(loads bool, in stepInput) Step {
 	switch {
 	case !loads:
 		return Finish
-	case in.loading == plan.ForCaller || in.reply == l2.NoRedis:
+	case in.loading == miss.ForCaller || in.reply == l2.NoRedis:
 		return LoadWithoutLease
 	}
 	return TakeLease
@@ -77,7 +77,7 @@ func atLease(in stepInput, loads bool) Step {
 		return WaitForLease
 	case !loads:
 		return Finish
-	case in.loading == plan.ForWriter: // an update takes the lease over, as any write would end the lease too
+	case in.loading == miss.ForWriter: // an update takes the lease over, as any write would end the lease too
 		return TakeLease
 	}
 	return LoadWithoutLease
@@ -96,7 +96,7 @@ func (fr *Fetcher) stepInputOf(f *Fetch) stepInput {
 	}
 	if reply.State == l2.Leased {
 		// An update can take a lease over only if it knows the lease's TTL.
-		in.mustWait = l2.IsWriteMarker(reply.Data) || in.loading == plan.ForWriter && reply.TTL <= 0
+		in.mustWait = l2.IsWriteMarker(reply.Data) || in.loading == miss.ForWriter && reply.TTL <= 0
 		in.mayWait = f.Leases.allows(reply.Data, reply.Fetched, pl.LoadsBatches())
 	}
 	return in

@@ -3,19 +3,19 @@ package fetch
 import (
 	"testing"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
 func TestNextStep(t *testing.T) {
 	t.Parallel()
 	plans := [...]stepInput{
-		{loading: plan.ForAllReaders, loads: true, waits: true},       // Get
-		{loading: plan.ForAllReaders, waits: true, trustsRedis: true}, // Get without a loader
-		{loading: plan.ForCaller, loads: true},                        // Get with NoStore
-		{loading: plan.ForRefresh, loads: true},
-		{loading: plan.ForWriter, loads: true, waits: true},
-		{loading: plan.ForAllReaders, waits: true}, // Get with LoadPerCall
+		{loading: miss.ForAllReaders, loads: true, waits: true},       // Get
+		{loading: miss.ForAllReaders, waits: true, trustsRedis: true}, // Get without a loader
+		{loading: miss.ForCaller, loads: true},                        // Get with NoStore
+		{loading: miss.ForRefresh, loads: true},
+		{loading: miss.ForWriter, loads: true, waits: true},
+		{loading: miss.ForAllReaders, waits: true}, // Get with LoadPerCall
 	}
 	const unshared, wait, lease = LoadWithoutLease, WaitForLease, TakeLease
 	const notApplicable Step = 255

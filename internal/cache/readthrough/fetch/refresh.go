@@ -1,6 +1,6 @@
 package fetch
 
-import "github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+import "github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 
 // refreshFetched starts a background refresh if a fetched value is already close to its expiry. Background reads start
 // none, except in the cache of tag generations. A refresh that must run inside the call is left to the reader:
@@ -13,11 +13,11 @@ func (fr *Fetcher) refreshFetched(f *Fetch) {
 	if !wanted || !fr.L1.Due(f.ItemKey, &f.Reply) || !fr.Refreshes(fr.plan.Own) {
 		return
 	}
-	item := spec.DueItem{Key: f.ItemKey, Hash: f.Key, Since: fr.L1.RefreshAt(f.ItemKey, &f.Reply)}
+	item := miss.DueItem{Key: f.ItemKey, Hash: f.Key, Since: fr.L1.RefreshAt(f.ItemKey, &f.Reply)}
 	if fr.L1.RefreshesInCall() {
 		f.DueSince.Store(int64(item.Since))
 	} else if fr.Refresher.MarkPending(item) {
-		fr.Refresher.Schedule(fr.caller.Borrow(), []spec.DueItem{item}, fr.plan.Own)
+		fr.Refresher.Schedule(fr.caller.Borrow(), []miss.DueItem{item}, fr.plan.Own)
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/base/background"
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/redis/send"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
@@ -141,7 +141,7 @@ func (fr *Fetcher) awaitUndoneStores(ctx context.Context, fetches []*Fetch) erro
 	}
 	for _, f := range fetches {
 		load := fr.Board.Loads.Running(f.Key)
-		if load == nil || !load.Result.Status.Overwritten.Load() || load.Result.Status.Get().State != board.Storing {
+		if load == nil || !load.Result.Status.Overwritten.Load() || load.Result.Status.Get().State != miss.Storing {
 			continue
 		}
 		if err := background.Wait(ctx, load.Done); err != nil {

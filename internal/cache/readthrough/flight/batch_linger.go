@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -66,7 +66,7 @@ func (d *Driver) linger(ctx context.Context) {
 	q.mu.Lock()
 	ready := len(q.ready)
 	q.mu.Unlock()
-	if ready == 0 || ready >= spec.MaxBatch {
+	if ready == 0 || ready >= miss.MaxBatch {
 		return
 	}
 	select {

@@ -6,14 +6,14 @@ import (
 	"sync/atomic"
 
 	"github.com/go-nearcache/nearcache/internal/base/background"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/values/reqctx"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // A caller is what a Driver knows about the call that started its read.
 type caller struct {
-	loan plan.Loan
+	loan miss.Loan
 
 	// Most misses need no count of readers. So AddReader makes it on first use, before any goroutine needs it. It then
 	// clears batch, which only the caller's goroutine may use.

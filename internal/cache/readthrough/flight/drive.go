@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/fetch"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
 )
 
@@ -123,7 +122,7 @@ func (d *Driver) claim(ctx context.Context, flights []*Flight) loaderCall {
 			call.addAttempt(i, nil)
 			continue
 		}
-		result := board.SharedResult{Status: &f.Status, Call: &cmp.Or(first, f).Flight}
+		result := miss.SharedResult{Status: &f.Status, Call: &cmp.Or(first, f).Flight}
 		running, claimed := d.Board.Loads.Claim(d.claimKey(f), f.Span, result)
 		if !claimed {
 			waits = append(waits, loadWait{f, running})
@@ -145,7 +144,7 @@ func (d *Driver) lease(ctx context.Context, call loaderCall) loaderCall {
 		return call
 	}
 	for _, f := range call.flights {
-		f.Status.Set(board.Progress{State: board.Leasing})
+		f.Status.Set(miss.Progress{State: miss.Leasing})
 	}
 	d.storer.Acquire(ctx, call.attempts)
 	batchLoads := store.AnyLoads(call.attempts)
@@ -167,14 +166,14 @@ func (d *Driver) afterLease(ctx context.Context, f *Flight, a *store.Attempt, ba
 	case store.AwaitHolder:
 		d.await(f, nil)
 	default:
-		d.end(f, plan.Outcome{Err: fmt.Errorf("nearcache: cache %q: update: %w", d.Keys.Cache, a.NoLeaseReason)})
+		d.end(f, miss.Outcome{Err: fmt.Errorf("nearcache: cache %q: update: %w", d.Keys.Cache, a.NoLeaseReason)})
 	}
 	return false
 }
 
 // begin tells the readers and the strategy that the loader is about to be called.
 func (d *Driver) begin(call loaderCall) {
-	loading := board.Progress{State: board.Loading, Keys: len(call.flights), Loader: d.plan.Reader}
+	loading := miss.Progress{State: miss.Loading, Keys: len(call.flights), Loader: d.plan.Reader}
 	for i, f := range call.flights {
 		loading.Marker = call.attempts[i].Marker
 		f.Status.Set(loading)
@@ -186,7 +185,7 @@ func (d *Driver) begin(call loaderCall) {
 func (d *Driver) discard(ctx context.Context, call loaderCall) {
 	markDiscarded(call.attempts)
 	d.release(ctx, call)
-	d.fail(call.flights, plan.ErrDropped)
+	d.fail(call.flights, miss.ErrDropped)
 }
 
 // markDiscarded tells the flights that wait for a load that they do not get its result.
@@ -228,7 +227,7 @@ func (d *Driver) release(ctx context.Context, call loaderCall) {
 
 // refetch fetches a flight's key again from its primary, after the flight has waited for a lease or a load.
 func (d *Driver) refetch(ctx context.Context, f *Flight) {
-	f.Status.Set(board.Progress{State: board.Fetching})
+	f.Status.Set(miss.Progress{State: miss.Fetching})
 	if renewed := d.fetcher.TurnToPrimary(&f.Fetch); renewed {
 		f.beganAt = d.Board.Clock.Load()
 		f.leaseHolder.Store(nil)
@@ -249,7 +248,7 @@ func (d *Driver) fetchLater(flights []*Flight) {
 // confirmRefreshes ends the refreshes that have got their locks, but whose values need no refresh after all. It returns
 // the other flights.
 func (d *Driver) confirmRefreshes(ctx context.Context, locked loaderCall) loaderCall {
-	if d.plan.Rules.Loading != plan.ForRefresh || len(locked.flights) == 0 {
+	if d.plan.Rules.Loading != miss.ForRefresh || len(locked.flights) == 0 {
 		return locked
 	}
 	d.storer.FetchLocked(ctx, locked.attempts)
@@ -257,7 +256,7 @@ func (d *Driver) confirmRefreshes(ctx context.Context, locked loaderCall) loader
 		due := d.storer.ConfirmDue(ctx, a, len(locked.attempts))
 		if !due {
 			d.Board.Loads.Release(a.Claim)
-			d.end(f, plan.Outcome{})
+			d.end(f, miss.Outcome{})
 		}
 		return due
 	})
@@ -266,7 +265,7 @@ func (d *Driver) confirmRefreshes(ctx context.Context, locked loaderCall) loader
 // handOver ends the flight of an update with its loaded result, and with what the writer must still find in the key.
 // The attempt keeps its marker if the load has failed, or the writer has left.
 func (d *Driver) handOver(call loaderCall) {
-	if d.plan.Rules.Loading != plan.ForWriter {
+	if d.plan.Rules.Loading != miss.ForWriter {
 		return
 	}
 	for i, a := range call.attempts {

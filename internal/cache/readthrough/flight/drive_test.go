@@ -9,9 +9,8 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/flight"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/testenv/stagetest"
@@ -33,7 +32,7 @@ func (r *reader) Unanswered() []localcache.Key { return []localcache.Key{r.key} 
 func read(t *testing.T, c *stagetest.Cache, s *store.Strategy) *reader {
 	r, pl, lookup := new(reader), c.Plan(s), c.Lookup("k")
 	r.key = lookup.Hash
-	r.Init(&c.Env, pl, s, trace.SpanContext{}, plan.LoanOf(t.Context(), c.Contexts))
+	r.Init(&c.Env, pl, s, trace.SpanContext{}, miss.LoanOf(t.Context(), c.Contexts))
 	r.Enter(r, 1)
 	t.Cleanup(func() { r.RemoveReader(context.Background()) })
 	leads := true
@@ -50,7 +49,7 @@ func read(t *testing.T, c *stagetest.Cache, s *store.Strategy) *reader {
 	return r
 }
 
-func (r *reader) expectState(t *testing.T, want board.State) {
+func (r *reader) expectState(t *testing.T, want miss.State) {
 	t.Helper()
 	if got := r.flight.Status.Get().State; got != want || r.flight.Ended() {
 		t.Fatalf("the state is %d, want %d; ended is %t", got, want, r.flight.Ended())
@@ -58,7 +57,7 @@ func (r *reader) expectState(t *testing.T, want board.State) {
 }
 
 // outcome returns how the flight has ended, and checks that it has left no claim behind.
-func (r *reader) outcome(t *testing.T) plan.Outcome {
+func (r *reader) outcome(t *testing.T) miss.Outcome {
 	t.Helper()
 	synctest.Wait()
 	if !r.flight.Ended() || r.Board.Loads.Running(r.key) != nil {
@@ -105,7 +104,7 @@ func TestAMissLeasesBeforeItLoads(t *testing.T) {
 		c := stagetest.New(t)
 		values := gateLoads(c)
 		r := read(t, c, &store.LeaseStrategy)
-		r.expectState(t, board.Loading)
+		r.expectState(t, miss.Loading)
 		expectCommands(t, c, "fetch k, lease k")
 		values <- "v"
 		r.expectValue(t, "v")
@@ -118,7 +117,7 @@ func TestAFlightWaitsForTheLeaseOfAnotherNode(t *testing.T) {
 		c := stagetest.New(t)
 		c.Redis.Set("k", l2.NewLease(""), time.Minute)
 		r := read(t, c, &store.LeaseStrategy)
-		r.expectState(t, board.AwaitingLease)
+		r.expectState(t, miss.AwaitingLease)
 		c.Redis.Set("k", "theirs", time.Hour)
 		c.Push("k")
 		r.expectValue(t, "theirs")
@@ -133,7 +132,7 @@ func TestALaterFlightTakesTheLoadWhoseLeaseItHasFound(t *testing.T) {
 		first := read(t, c, &store.LeaseStrategy)
 		c.Push("k") // of the lease
 		second := read(t, c, &store.LeaseStrategy)
-		second.expectState(t, board.AwaitingLoad)
+		second.expectState(t, miss.AwaitingLoad)
 		values <- "v"
 		first.expectValue(t, "v")
 		second.expectValue(t, "v")
@@ -149,7 +148,7 @@ func TestAFlightAfterADeletionLoadsAgain(t *testing.T) {
 		c.Redis.Set("k", "", 0)
 		c.Push("k")
 		later := read(t, c, &store.LeaseStrategy)
-		later.expectState(t, board.AwaitingLoad)
+		later.expectState(t, miss.AwaitingLoad)
 		values <- "old"
 		values <- "new"
 		later.expectValue(t, "new")

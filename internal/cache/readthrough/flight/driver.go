@@ -10,13 +10,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/base/errs"
 	"github.com/go-nearcache/nearcache/internal/base/ratelimit"
 	"github.com/go-nearcache/nearcache/internal/base/usercode"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/diag"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/entries"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/fetch"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/load"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -26,10 +23,10 @@ import (
 
 // An Env is what the drivers of one cache use and share.
 type Env struct {
-	*spec.Spec
-	*diag.Notes
+	*miss.Spec
+	*miss.Notes
 	L1       *entries.Cache
-	Board    *board.Board
+	Board    *miss.Board
 	Runner   *loadcall.Runner
 	Contexts *reqctx.Keys
 	Lifetime Lifetime
@@ -75,7 +72,7 @@ type Pushes interface {
 // they cannot reach that context, and get its values from Borrow.
 type Driver struct {
 	*Env
-	plan *plan.Plan
+	plan *miss.Plan
 	Span trace.SpanContext // the caller's
 
 	fetcher fetch.Fetcher
@@ -87,7 +84,7 @@ type Driver struct {
 }
 
 // Init must come before any other use of a Driver, which must not be copied afterwards. pl has the rules of s.
-func (d *Driver) Init(env *Env, pl *plan.Plan, s *store.Strategy, span trace.SpanContext, values plan.Loan) {
+func (d *Driver) Init(env *Env, pl *miss.Plan, s *store.Strategy, span trace.SpanContext, values miss.Loan) {
 	d.Env, d.plan, d.Span, d.caller.loan = env, pl, span, values
 	d.fetcher = fetch.New(&env.Fetching, pl, &d.caller.loan)
 	d.loader = load.New(&env.Loading, pl)

@@ -7,9 +7,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearcache/nearcache/internal/base/usercode"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/fetch"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 )
 
@@ -24,8 +23,8 @@ type Flight struct {
 	loadcall.Waiter
 
 	Span      trace.SpanContext // constant; the leader's
-	Status    board.Status      // any goroutine may use it
-	Published plan.Outcome      // readers may use it once the flight has ended
+	Status    miss.Status       // any goroutine may use it
+	Published miss.Outcome      // readers may use it once the flight has ended
 
 	// The wait for a worker: see queue.go.
 	queued    atomic.Bool // the goroutine that clears the flag drives the flight
@@ -37,13 +36,13 @@ type Flight struct {
 	followed bool   // the flight has waited for a load on any node, not only for a write or after a failed SET NX
 
 	// Both may be nil, and cleanUp clears them.
-	awaited     atomic.Pointer[board.Claim] // the last load of this process that the flight waited for
-	leaseHolder atomic.Pointer[board.Claim] // the load of this process whose lease a fetch has found since beganAt
+	awaited     atomic.Pointer[miss.Claim] // the last load of this process that the flight waited for
+	leaseHolder atomic.Pointer[miss.Claim] // the load of this process whose lease a fetch has found since beganAt
 
 	// Each field below belongs to one feature, and is zero without it.
-	original   *board.Status      // hedge.go; constant; the status of the delayed flight, which is no hedged flight
-	short      board.ShortHedge   // hedge.go; constant
-	supersedes *board.StoredValue // share.go; with NoMarkers, the stored value that the load replaces
+	original   *miss.Status      // hedge.go; constant; the status of the delayed flight, which is no hedged flight
+	short      miss.ShortHedge   // hedge.go; constant
+	supersedes *miss.StoredValue // share.go; with NoMarkers, the stored value that the load replaces
 }
 
 // A fetchRoom keeps the list of a usual batch's fetches on the stack.
@@ -59,7 +58,7 @@ func (r *fetchRoom) fetchesOf(flights []*Flight) []*fetch.Fetch {
 }
 
 // end gives the outcome to the flight's readers. It reports false if the flight had already ended.
-func (d *Driver) end(f *Flight, o plan.Outcome) bool {
+func (d *Driver) end(f *Flight, o miss.Outcome) bool {
 	defer d.cleanUp(f)
 	return d.Board.Flights.Publish(&f.Flight, func() { f.Published = o })
 }
@@ -83,7 +82,7 @@ func (f *Flight) unlink() {
 
 func (d *Driver) fail(flights []*Flight, err error) {
 	for _, f := range flights {
-		d.end(f, plan.Outcome{Err: err})
+		d.end(f, miss.Outcome{Err: err})
 	}
 }
 
@@ -94,4 +93,4 @@ func (d *Driver) guarded(flights []*Flight, run func()) {
 }
 
 // Abandon ends a flight whose only reader has stopped waiting.
-func (d *Driver) Abandon(f *Flight, err error) { d.end(f, plan.Outcome{Err: err}) }
+func (d *Driver) Abandon(f *Flight, err error) { d.end(f, miss.Outcome{Err: err}) }

@@ -3,13 +3,13 @@ package flight
 import (
 	"time"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 )
 
 // Delayed is a flight that needs a hedged load.
 type Delayed struct {
 	Flight *Flight
-	Short  board.ShortHedge // zero for an ordinary hedged load
+	Short  miss.ShortHedge // zero for an ordinary hedged load
 }
 
 // Hedge queues a hedged load beside each of count delayed flights, and returns the new flights. beganAt is the

@@ -3,7 +3,7 @@ package flight
 import (
 	"context"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -23,7 +23,7 @@ func (env *Env) KeepAlive() localcache.Instant {
 // watchHolder checks whether the node that holds the lease still sends keepalives. It publishes the answer in the
 // flight's status, from which readers decide on a hedged load. It returns when to check again, or 0 for never.
 func (d *Driver) watchHolder(ctx context.Context, f *Flight) localcache.Instant {
-	p := board.Progress{State: board.AwaitingLease}
+	p := miss.Progress{State: miss.AwaitingLease}
 	if l2.IsWriteMarker(f.Reply.Data) {
 		if d.SourceLag == 0 { // a lagging loader may return an older value than the one that the marker has replaced
 			p.Lease = f.Reply.Data

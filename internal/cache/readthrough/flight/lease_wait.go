@@ -9,9 +9,8 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/base/background"
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/fetch"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/reads/inflight"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -21,10 +20,10 @@ import (
 // await parks a flight on a new goroutine until another load of its key ends. That is the load running in this process
 // or, if running is nil, the load that holds the lease in Redis. The flight then takes that load's result if it may,
 // and otherwise fetches or loads the key again.
-func (d *Driver) await(f *Flight, running *board.Claim) {
+func (d *Driver) await(f *Flight, running *miss.Claim) {
 	one := []*Flight{f}
 	if !d.plan.Waits() {
-		d.end(f, plan.Outcome{}) // a refresh does not wait, because the other load renews the item
+		d.end(f, miss.Outcome{}) // a refresh does not wait, because the other load renews the item
 		return
 	}
 	f.waited = true
@@ -57,7 +56,7 @@ func (d *Driver) await(f *Flight, running *board.Claim) {
 // A loadWait is a flight whose key another flight of this process is loading.
 type loadWait struct {
 	flight  *Flight
-	running *board.Claim
+	running *miss.Claim
 }
 
 // awaitLoads parks flights until the running loads of their keys end.
@@ -101,16 +100,16 @@ func (d *Driver) awaitHedge(waits []loadWait) {
 
 // dependOn records that a flight waits for a load of this process, for the flight's readers and for deadlock detection.
 // It returns that load's trace span.
-func (d *Driver) dependOn(f *Flight, running *board.Claim) trace.SpanContext {
+func (d *Driver) dependOn(f *Flight, running *miss.Claim) trace.SpanContext {
 	if f.awaited.Load() == nil && !d.plan.Rules.ExtraLoad {
 		d.plan.Count(&d.Counts.Coalesced)
 	}
 	owner := running.Result.Status
 	load := owner.Get()
-	beganBefore := load.State == board.Leasing || load.State == board.Queued
+	beganBefore := load.State == miss.Leasing || load.State == miss.Queued
 	f.noteLease(running)
 	sawLease := f.FoundLeaseOf(running)
-	f.Status.Set(board.Progress{State: board.AwaitingLoad, Owner: owner, RecentEnough: beganBefore || sawLease})
+	f.Status.Set(miss.Progress{State: miss.AwaitingLoad, Owner: owner, RecentEnough: beganBefore || sawLease})
 	f.awaited.Store(running)
 	f.BlockOn(&running.Claim)
 	return running.Span
@@ -163,7 +162,7 @@ func (d *Driver) awaitLease(ctx context.Context, f *Flight) (waited bool) {
 			recheck = d.watchHolder(ctx, f)
 		}
 		select {
-		case <-plan.TimerAt(recheck):
+		case <-miss.TimerAt(recheck):
 			continue
 		case <-pushed:
 			tooMany := f.Leases.CountPush()
@@ -172,7 +171,7 @@ func (d *Driver) awaitLease(ctx context.Context, f *Flight) (waited bool) {
 			}
 			// This process's load is storing its result, which has probably caused the invalidation. Wait for that
 			// result, which saves a fetch.
-			if running != nil && running.Result.Status.Get().State == board.Storing {
+			if running != nil && running.Result.Status.Get().State == miss.Storing {
 				_ = background.Wait(ctx, done) // the next fetch reports the end of ctx
 			}
 		case <-done:

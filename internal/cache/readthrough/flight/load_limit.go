@@ -7,8 +7,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/base/background"
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -52,7 +51,7 @@ func (d *Driver) releaseSlot(ticket *loadcall.Ticket) {
 
 // followRunningLoads finds the flights whose key another flight has begun to load. They wait for that load, and need no
 // slot of MaxConcurrentLoads. followRunningLoads returns the remaining flights in a new slice.
-func (d *Driver) followRunningLoads(flights []*Flight, loadOf func(localcache.Key) *board.Claim) []*Flight {
+func (d *Driver) followRunningLoads(flights []*Flight, loadOf func(localcache.Key) *miss.Claim) []*Flight {
 	rest := make([]*Flight, 0, len(flights))
 	var waits []loadWait
 	for _, f := range flights {
@@ -76,10 +75,10 @@ func (d *Driver) awaitSlot(ctx context.Context, ticket *loadcall.Ticket, flights
 	}
 	if d.plan.Rules.Shared() && d.plan.Priority == loadcall.Background {
 		// Give up, or a user who joins this background read would wait at its low priority.
-		return flights, plan.ErrDropped
+		return flights, miss.ErrDropped
 	}
-	if d.plan.Rules.Loading == plan.ForRefresh && d.plan.Origin == nil {
-		return flights, plan.ErrDropped // the refresh would block a reader that already has its value
+	if d.plan.Rules.Loading == miss.ForRefresh && d.plan.Origin == nil {
+		return flights, miss.ErrDropped // the refresh would block a reader that already has its value
 	}
 	ticket.Follow(&d.Runner.Readers, d.sharedKeys(flights), d.plan.Call)
 	watch := d.Board.Loads.Watch(lists.Map(flights, d.claimKey))
@@ -87,7 +86,7 @@ func (d *Driver) awaitSlot(ctx context.Context, ticket *loadcall.Ticket, flights
 	flights = d.followRunningLoads(flights, watch.Last)
 	// This read may have stolen a flight from a reader in a transaction, who must not wait for the slot.
 	for _, f := range flights {
-		f.Status.Set(board.Progress{State: board.Queued, Loader: d.plan.Reader})
+		f.Status.Set(miss.Progress{State: miss.Queued, Loader: d.plan.Reader})
 	}
 	var deserted <-chan struct{}
 	for leader, granted := d.Borrow().CallerDone(), false; !granted && len(flights) > 0; {
@@ -107,7 +106,7 @@ func (d *Driver) awaitSlot(ctx context.Context, ticket *loadcall.Ticket, flights
 		}
 		deserted = d.watchReaders(flights)
 		if deserted == nil {
-			return flights, plan.ErrDropped
+			return flights, miss.ErrDropped
 		}
 	}
 	return flights, nil

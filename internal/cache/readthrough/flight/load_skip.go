@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/go-nearcache/nearcache/internal/base/background"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
@@ -23,17 +23,17 @@ func (d *Driver) skipLoad(ctx context.Context, f *Flight) bool {
 		return true // its only reader has left
 	}
 	if d.plan.Rules.Shared() && d.needsReader(f) && !d.Runner.Readers.Wanted(f.Key) {
-		d.end(f, plan.Outcome{Err: plan.ErrDropped})
+		d.end(f, miss.Outcome{Err: miss.ErrDropped})
 		return true
 	}
 	if d.plan.Foreground && d.FailSafe != nil && d.fetcher.ExpectsFallback(&f.Fetch) {
 		if last := d.FailSafe.Peek(f.Key); last.Backoff != nil && d.plan.MayPause(last) {
-			d.end(f, plan.Outcome{Err: last.Backoff, Failure: plan.Failure{Kind: plan.BackedOff}})
+			d.end(f, miss.Outcome{Err: last.Backoff, Failure: miss.Failure{Kind: miss.BackedOff}})
 			return true
 		}
 	}
 	if err := background.Cause(ctx); err != nil {
-		d.end(f, plan.Outcome{Err: err})
+		d.end(f, miss.Outcome{Err: err})
 		return true
 	}
 	return d.plan.Rules.Shared() && (d.takeShared(f) || d.endWithL1Only(f) || d.endIfOuterLeft(f) || d.endIfTooLate(f))
@@ -46,7 +46,7 @@ func (d *Driver) skipLoad(ctx context.Context, f *Flight) bool {
 //  2. The load fails, and stores nothing.
 //  3. The waiting flight finds the key empty, and calls the loader of A.
 func (d *Driver) endIfOuterLeft(f *Flight) (ended bool) {
-	return d.plan.Nested && f.waited && d.caller.left.Load() && d.end(f, plan.Outcome{Err: plan.ErrDropped})
+	return d.plan.Nested && f.waited && d.caller.left.Load() && d.end(f, miss.Outcome{Err: miss.ErrDropped})
 }
 
 // endIfTooLate ends a flight that has waited for a load in vain, and can no longer call its own loader, as with
@@ -59,7 +59,7 @@ func (d *Driver) endIfOuterLeft(f *Flight) (ended bool) {
 func (d *Driver) endIfTooLate(f *Flight) (ended bool) {
 	waitedInVain := f.awaitedResult() != nil
 	callerLeft := d.plan.Origin == nil && d.caller.left.Load()
-	return waitedInVain && callerLeft && d.Borrow().TooLate() && d.end(f, plan.Outcome{Err: plan.ErrDropped})
+	return waitedInVain && callerLeft && d.Borrow().TooLate() && d.end(f, miss.Outcome{Err: miss.ErrDropped})
 }
 
 // needsReader reports whether a flight's load may start only for a reader. That is so if Redis could not store the

@@ -3,7 +3,7 @@ package flight
 import (
 	"slices"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
 )
 
@@ -19,7 +19,7 @@ func newLoaderCall(flights []*Flight) loaderCall {
 }
 
 // addAttempt gives the flight at an index its attempt. claimed is nil for a private load.
-func (c loaderCall) addAttempt(i int, claimed *board.Claim) {
+func (c loaderCall) addAttempt(i int, claimed *miss.Claim) {
 	f := c.flights[i]
 	c.attempts[i] = &store.Attempt{Fetch: &f.Fetch, Claim: claimed, Original: f.original, Supersedes: f.supersedes}
 }

@@ -7,10 +7,8 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/base/background"
 	"github.com/go-nearcache/nearcache/internal/base/errs"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/fetch"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/spec"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 )
 
@@ -43,7 +41,7 @@ func (d *Driver) enqueue(flights []*Flight) {
 		if lingers {
 			d.queue.parked.returned.Store(true)
 		}
-		f.Status.Set(board.Progress{State: board.Queued, Lingers: lingers, Loader: d.plan.Reader})
+		f.Status.Set(miss.Progress{State: miss.Queued, Lingers: lingers, Loader: d.plan.Reader})
 		f.queued.Store(true)
 		if f.Stealable {
 			f.Status.Wake() // a reader that has joined the flight may now steal it: see steal.go
@@ -100,7 +98,7 @@ func (d *Driver) Serial() bool { return d.plan.Batch && d.Borrow().Serial() }
 
 func (d *Driver) batchSize() int {
 	if d.plan.LoadMany != nil {
-		return spec.MaxBatch
+		return miss.MaxBatch
 	}
 	return 1
 }
@@ -124,7 +122,7 @@ func (d *Driver) dequeue() (flights []*Flight, ok bool) {
 		switch f := q.ready[0]; {
 		case !f.queued.CompareAndSwap(true, false):
 		case drops && !d.hasReader(f.Key):
-			d.end(f, plan.Outcome{Err: plan.ErrDropped})
+			d.end(f, miss.Outcome{Err: miss.ErrDropped})
 		default:
 			if flights == nil {
 				flights = make([]*Flight, 0, min(len(q.ready), d.batchSize()))

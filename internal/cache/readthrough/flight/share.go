@@ -2,8 +2,7 @@ package flight
 
 import (
 	"github.com/go-nearcache/nearcache/internal/base/errs"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
@@ -26,35 +25,35 @@ import (
 // offerEarly lets the waiting readers take a result while Redis is still storing it. A slow store then does not cost a
 // reader its deadline. waitsForRedis means that Redis gets any result of the batch, which delays the others too.
 func (d *Driver) offerEarly(f *Flight, a *store.Attempt, waitsForRedis bool) {
-	var early *plan.Outcome
+	var early *miss.Outcome
 	if d.plan.Rules.Shared() && waitsForRedis && errs.Failure(a.Outcome.Err) == nil {
 		early = new(a.Outcome)
 		d.storer.SaveLoadedLastGood(a)
 	}
-	f.Status.Set(board.Progress{
-		State: board.Storing, Marker: a.Marker, Result: early, ValidAt: a.ValidAt, Storer: &f.Flight,
+	f.Status.Set(miss.Progress{
+		State: miss.Storing, Marker: a.Marker, Result: early, ValidAt: a.ValidAt, Storer: &f.Flight,
 	})
 }
 
 // awaitedResult returns the result of the last load of this process that the flight waited for. It returns nil if there
 // is no such load, or if that load still runs.
-func (f *Flight) awaitedResult() *board.SharedResult { return board.ResultIfEnded(f.awaited.Load()) }
+func (f *Flight) awaitedResult() *miss.SharedResult { return miss.ResultIfEnded(f.awaited.Load()) }
 
 // noteLease records whether the flight's last fetch has found the lease of a load of this process. running may be nil.
-func (f *Flight) noteLease(running *board.Claim) {
+func (f *Flight) noteLease(running *miss.Claim) {
 	if running != nil && f.Reply.State == l2.Leased && string(f.Reply.Data) == running.Result.Status.Get().Marker {
 		f.leaseHolder.Store(running)
 	}
 }
 
 // FoundLeaseOf reports whether a fetch of the flight has found a load's lease. Any goroutine may call it.
-func (f *Flight) FoundLeaseOf(load *board.Claim) bool { return f.leaseHolder.Load() == load }
+func (f *Flight) FoundLeaseOf(load *miss.Claim) bool { return f.leaseHolder.Load() == load }
 
 // mayTake reports whether the result of the awaited load is recent enough for all readers of the flight.
 //
 // A fetch that has found the load's lease preceded every write that outdates the load. So the result is as good as a
 // value from that fetch. A failure is not taken like that, because the write may have caused it.
-func (f *Flight) mayTake(result *board.SharedResult) bool {
+func (f *Flight) mayTake(result *miss.SharedResult) bool {
 	succeeded := result.ValidAt != 0 && errs.Failure(result.Outcome.Err) == nil && result.Outcome.Stale == nil
 	return f.beganAt < result.ValidAt || succeeded && f.leaseHolder.Load() == f.awaited.Load()
 }
@@ -97,7 +96,7 @@ func (d *Driver) claimKey(f *Flight) localcache.Key {
 //
 // So the value is superseded if its load began before the read's own staleness bound, or before the last fence. A
 // default read takes the value, because otherwise each slow load would run twice.
-func (d *Driver) supersedes(f *Flight) *board.StoredValue {
+func (d *Driver) supersedes(f *Flight) *miss.StoredValue {
 	awaited := f.awaitedResult()
 	if !d.plan.Rules.Shared() || f.Reply.State != l2.Missing || awaited == nil || awaited.Created == nil {
 		return nil
@@ -119,7 +118,7 @@ func (d *Driver) endWithL1Only(f *Flight) bool {
 	if !ok || !found.L1Only || found.Missing || info.State != localcache.Servable || found.At < d.plan.NotBefore {
 		return false
 	}
-	o := plan.Outcome{Value: d.L1.Values.Of(found), Absent: found.Absent, Followed: true}
+	o := miss.Outcome{Value: d.L1.Values.Of(found), Absent: found.Absent, Followed: true}
 	o.LoadedBy = f.Status.HedgeCachedBy()
 	if o.Absent {
 		o.Err = errs.ErrNotFound

@@ -4,8 +4,7 @@ import (
 	"slices"
 
 	"github.com/go-nearcache/nearcache/internal/base/errs"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/diag"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
 )
 
@@ -26,7 +25,7 @@ func (d *Driver) leaveToTransaction(flights []*Flight) {
 	for _, f := range flights {
 		d.Rejections.Note(f.Key, "its loader uses the reader's transaction")
 	}
-	d.fail(flights, plan.ErrDropped)
+	d.fail(flights, miss.ErrDropped)
 }
 
 // mayBeUncommitted reports whether a load for the cache has read a row in its caller's transaction. It also warns if no
@@ -40,7 +39,7 @@ func (d *Driver) mayBeUncommitted(attempts []*store.Attempt) bool {
 		return a.Outcome.InTx && errs.Failure(a.Outcome.Err) == nil
 	})
 	if (inTx || caches) && d.uncached.Note(inTx) {
-		d.WarnOnce(diag.OnlyTransactions, "nearcache: a cache is not filled, because its loader uses its callers' "+
+		d.WarnOnce(miss.OnlyTransactions, "nearcache: a cache is not filled, because its loader uses its callers' "+
 			"transactions: read outside them, or set Config.CacheInTransaction "+
 			"if they see only the latest committed rows")
 	}
@@ -60,7 +59,7 @@ func (d *Driver) keepPrivate(call loaderCall) {
 			continue
 		}
 		d.storer.Encode(a)
-		d.end(call.flights[i], plan.Outcome{Err: plan.ErrDropped, Private: new(a.Outcome)})
+		d.end(call.flights[i], miss.Outcome{Err: miss.ErrDropped, Private: new(a.Outcome)})
 	}
 }
 

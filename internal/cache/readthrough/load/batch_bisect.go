@@ -7,7 +7,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/base/background"
 	"github.com/go-nearcache/nearcache/internal/base/errs"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/diag"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 )
 
@@ -18,7 +18,7 @@ func (ld *Loader) mayConcernOneKey(err error, readAbsentItem bool) bool {
 	if !ld.Errors.IsOfOneRow(err) {
 		return readAbsentItem && errors.Is(err, errs.ErrNotFound)
 	}
-	ld.WarnOnce(diag.OneRowError, "nearcache: LoadMany returns Config.NotFound for several keys, "+
+	ld.WarnOnce(miss.OneRowError, "nearcache: LoadMany returns Config.NotFound for several keys, "+
 		"which costs further calls: leave absent keys out of the map, and return no error")
 	return true
 }

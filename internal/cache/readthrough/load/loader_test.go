@@ -9,7 +9,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/base/errs"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/load"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/reads/loadcall"
 	"github.com/go-nearcache/nearcache/internal/testenv/stagetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
@@ -37,7 +37,7 @@ func (db *table) LoadMany(_ context.Context, keys []string) (map[string]erased.V
 func TestOneMissingRowDoesNotHideTheOthers(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		c, db := stagetest.New(t), &table{rows: []string{"a", "b", "d"}}
-		loader, keys := load.New(&c.Loading, &plan.Plan{LoadMany: db}), []string{"a", "b", "c", "d"}
+		loader, keys := load.New(&c.Loading, &miss.Plan{LoadMany: db}), []string{"a", "b", "c", "d"}
 		for i, result := range loader.Call(t.Context(), new(loadcall.Call), keys) {
 			if missing := errors.Is(result.Err, errs.ErrNotFound); missing != (keys[i] == "c") {
 				t.Errorf("%s: %v", keys[i], result.Err)
@@ -55,12 +55,12 @@ func TestOneMissingRowDoesNotHideTheOthers(t *testing.T) {
 func TestOutcomesOfALoaderCall(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		c, down := stagetest.New(t), errors.New("down")
-		loader := load.New(&c.Loading, &plan.Plan{Reader: 7})
+		loader := load.New(&c.Loading, &miss.Plan{Reader: 7})
 		called := &loadcall.Outcome{Results: []loadcall.Result{
 			{Value: erased.Of(new("v"))}, {Err: errs.ErrNotFound}, {Err: down}, {Err: down, OfOneKey: true},
 		}}
-		for i, want := range []plan.Outcome{
-			{}, {Err: errs.ErrNotFound, Absent: true}, {Err: down, Failure: plan.Failure{Keys: 4}}, {Err: down},
+		for i, want := range []miss.Outcome{
+			{}, {Err: errs.ErrNotFound, Absent: true}, {Err: down, Failure: miss.Failure{Keys: 4}}, {Err: down},
 		} {
 			got := loader.OutcomeOf("k", called, called.Results[i])
 			if !errors.Is(got.Err, want.Err) || got.Absent != want.Absent || got.Failure != want.Failure || got.LoadedBy != 7 {
@@ -77,7 +77,7 @@ func TestOutcomesOfALoaderCall(t *testing.T) {
 func TestANestedLoaderSeesNoPreviousValue(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		c := stagetest.New(t)
-		loader := load.New(&c.Loading, &plan.Plan{Load: c.Load, SeesPrevious: true})
+		loader := load.New(&c.Loading, &miss.Plan{Load: c.Load, SeesPrevious: true})
 		outer := loader.WithPrevious(t.Context(), "a", c.Lookup("a").Hash, erased.Of(new("old")))
 		if value, _ := load.Previous[string](outer); value != "old" {
 			t.Errorf("the outer loader sees %q", value)

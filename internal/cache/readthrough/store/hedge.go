@@ -5,14 +5,14 @@ import (
 
 	"github.com/go-nearcache/nearcache/internal/base/errs"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/fetch"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
 // HedgeStrategy is the strategy of a hedged load that readers share.
 var HedgeStrategy = Strategy{
-	Rules:       plan.Rules{Loading: plan.ForAllReaders, FillsL1: true, ExtraLoad: true},
+	Rules:       miss.Rules{Loading: miss.ForAllReaders, FillsL1: true, ExtraLoad: true},
 	acquire:     (*Storer).beginHedges,
 	usefulUntil: (*Storer).usefulBehindLease,
 	store:       (*Storer).cacheHedges,
@@ -22,7 +22,7 @@ var HedgeStrategy = Strategy{
 // UnsharedLoadStrategy is the strategy of an extra load that only its reader gets, as in a transaction. The hedged load
 // of a private read is such a load too.
 var UnsharedLoadStrategy = Strategy{
-	Rules:       plan.Rules{Loading: plan.ForCaller, ExtraLoad: true},
+	Rules:       miss.Rules{Loading: miss.ForCaller, ExtraLoad: true},
 	acquire:     (*Storer).noteOriginalLoads,
 	usefulUntil: (*Storer).usefulNever,
 	store:       (*Storer).cacheHedges,

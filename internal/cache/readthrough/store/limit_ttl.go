@@ -4,7 +4,7 @@ import (
 	"maps"
 
 	"github.com/go-nearcache/nearcache/internal/base/errs"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/diag"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/reads/expiry"
 )
 
@@ -22,12 +22,12 @@ func (st *Storer) TakeTTLLimits(limits map[string]expiry.Limit, attempts []*Atte
 			st.Rejections.Note(a.Key, "its loader has called LimitTTL with less than 1 ms, or respelled its UUID")
 		}
 		if a.ttlLimit.LacksUnit() {
-			st.WarnOnce(diag.UnitlessLimit, "nearcache: LimitTTL got a positive duration below 1 ms, "+
+			st.WarnOnce(miss.UnitlessLimit, "nearcache: LimitTTL got a positive duration below 1 ms, "+
 				"so the item is not stored: multiply a number of seconds by time.Second")
 		}
 	}
 	if len(unrequested) > 0 {
-		st.WarnOnce(diag.UnrequestedLimit, "nearcache: LimitTTL got a key that the loader was not asked for, "+
+		st.WarnOnce(miss.UnrequestedLimit, "nearcache: LimitTTL got a key that the loader was not asked for, "+
 			"and ignores it: pass the loader's own key, without Config.Prefix")
 	}
 }

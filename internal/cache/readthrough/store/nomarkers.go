@@ -7,9 +7,8 @@ import (
 	"errors"
 
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/fetch"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/reads/predict"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/localcache"
@@ -31,7 +30,7 @@ import (
 // Second, a read with its own staleness bound, such as Fresh, may find the key empty while this node is loading it. If
 // that load began too early for the read, the read does not take its value, and loads again: see Attempt.Supersedes.
 var NoMarkersStrategy = Strategy{
-	Rules:       plan.Rules{Loading: plan.ForAllReaders, FillsL1: true},
+	Rules:       miss.Rules{Loading: miss.ForAllReaders, FillsL1: true},
 	acquire:     (*Storer).skipLeases,
 	usefulUntil: (*Storer).usefulWhileCached,
 	store:       (*Storer).storeUnmarked,
@@ -105,7 +104,7 @@ func (st *Storer) sendUnmarked(ctx context.Context, attempts []*Attempt, send fu
 		case s.Replaced:
 			a.Outcome.Stored = true
 			if s.TTL > 0 {
-				a.Claim.Result.Created = &board.StoredValue{Data: s.Data, Began: a.began}
+				a.Claim.Result.Created = &miss.StoredValue{Data: s.Data, Began: a.began}
 			}
 			st.Invalidate(s.Key, localcache.Local)
 			continue

@@ -7,9 +7,8 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/board"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/fetch"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/cache/readthrough/store"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/testenv/stagetest"
@@ -29,12 +28,12 @@ type trial struct {
 }
 
 func newTrial(t *testing.T, c *stagetest.Cache, s *store.Strategy) *trial {
-	pl, caller := c.Plan(s), new(plan.LoanOf(t.Context(), c.Contexts))
+	pl, caller := c.Plan(s), new(miss.LoanOf(t.Context(), c.Contexts))
 	fetcher := new(fetch.New(&c.Fetching, pl, caller))
 	f := c.NewFetch(fetcher, "k")
 	fetcher.Fetch(t.Context(), []*fetch.Fetch{f})
 	fetcher.Resolve(t.Context(), f, false)
-	claim, _ := c.Board.Loads.Claim(f.Key, trace.SpanContext{}, board.SharedResult{Status: new(board.Status)})
+	claim, _ := c.Board.Loads.Claim(f.Key, trace.SpanContext{}, miss.SharedResult{Status: new(miss.Status)})
 	a := &store.Attempt{Fetch: f, Claim: claim}
 	return &trial{c, t, store.New(&c.Storing, pl, s, caller, fetcher), a, []*store.Attempt{a}}
 }
@@ -50,7 +49,7 @@ func (r *trial) load(err error, during func()) {
 	if during != nil {
 		during()
 	}
-	r.attempt.SetOutcome(plan.Outcome{Value: erased.Of(new("loaded")), Err: err})
+	r.attempt.SetOutcome(miss.Outcome{Value: erased.Of(new("loaded")), Err: err})
 	r.storer.PrepareResult(r.attempt)
 	r.storer.Store(r.t.Context(), r.all)
 	r.storer.Unlock(r.t.Context(), r.all)
@@ -154,7 +153,7 @@ func TestWithoutMarkersAnOwnWritePreventsTheStore(t *testing.T) {
 			r.storer.Acquire(t.Context(), r.all)
 			r.load(nil, func() {
 				if written {
-					board.MarkOverwritten(r.attempt.Claim)
+					miss.MarkOverwritten(r.attempt.Claim)
 				}
 			})
 			r.expect(want, "")

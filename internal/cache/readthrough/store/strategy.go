@@ -3,7 +3,7 @@ package store
 import (
 	"context"
 
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
@@ -29,7 +29,7 @@ import (
 // An outage is not a strategy, because it strikes single keys of a batch. Their attempts have a NoLeaseReason: see
 // outage.go.
 type Strategy struct {
-	plan.Rules
+	miss.Rules
 
 	// locks means that acquire asks Redis for a lease or a lock. Storer.NextStep then says how each attempt goes on.
 	// Otherwise all go on to the loader.
@@ -59,7 +59,7 @@ func (*Storer) releaseNothing(context.Context, []*Attempt) {}
 
 // NoStoreStrategy is the strategy of a read that stores nothing: one with NoStore or BypassRedis, and those of audits.
 var NoStoreStrategy = Strategy{
-	Rules:       plan.Rules{Loading: plan.ForCaller},
+	Rules:       miss.Rules{Loading: miss.ForCaller},
 	acquire:     (*Storer).acquireNothing,
 	usefulUntil: (*Storer).usefulNever,
 	store:       (*Storer).storeNothing,
@@ -69,7 +69,7 @@ var NoStoreStrategy = Strategy{
 // NoLoadStrategy is the strategy of NoLoad. The read has no loader, but the database may still have an item that Redis
 // lacks. So such a key is ErrNotCached, and not ErrNotFound.
 var NoLoadStrategy = Strategy{
-	Rules:       plan.Rules{Loading: plan.ForCaller, NoLoad: true},
+	Rules:       miss.Rules{Loading: miss.ForCaller, NoLoad: true},
 	acquire:     (*Storer).acquireNothing,
 	usefulUntil: (*Storer).usefulNever,
 	store:       (*Storer).storeNothing,
@@ -84,7 +84,7 @@ var NoLoadStrategy = Strategy{
 // an outage. It waits until its deadline for a slow load, but not for one without a lease that began over MaxStaleness
 // ago. A Fresh read, or a fetch that overlaps the start of such a load, also hides it from later readers.
 var CachedOnlyStrategy = Strategy{
-	Rules:       plan.Rules{Loading: plan.ForAllReaders, FillsL1: true, NoLoad: true},
+	Rules:       miss.Rules{Loading: miss.ForAllReaders, FillsL1: true, NoLoad: true},
 	acquire:     (*Storer).acquireNothing,
 	usefulUntil: (*Storer).usefulNever,
 	store:       (*Storer).storeNothing,
@@ -93,7 +93,7 @@ var CachedOnlyStrategy = Strategy{
 
 // RefillStrategy rereads the entries of L1 after a reconnect. Its reads have no loader.
 var RefillStrategy = Strategy{
-	Rules:       plan.Rules{Loading: plan.ForCaller, FillsL1: true},
+	Rules:       miss.Rules{Loading: miss.ForCaller, FillsL1: true},
 	acquire:     (*Storer).acquireNothing,
 	usefulUntil: (*Storer).usefulNever,
 	store:       (*Storer).storeNothing,

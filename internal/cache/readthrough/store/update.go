@@ -4,14 +4,14 @@ import (
 	"context"
 
 	"github.com/go-nearcache/nearcache/internal/base/lists"
-	"github.com/go-nearcache/nearcache/internal/cache/readthrough/plan"
+	"github.com/go-nearcache/nearcache/internal/cache/readthrough/miss"
 	"github.com/go-nearcache/nearcache/internal/redis/l2"
 )
 
 // UpdateStrategy is the strategy of the read of Update. It loads a missing item under a write marker. The driver hands
 // the marker to the writer together with the result, so store only releases the markers that no writer has got.
 var UpdateStrategy = Strategy{
-	Rules:       plan.Rules{Loading: plan.ForWriter},
+	Rules:       miss.Rules{Loading: miss.ForWriter},
 	locks:       true,
 	acquire:     (*Storer).acquireWriteMarkers,
 	usefulUntil: (*Storer).usefulNever,
@@ -22,7 +22,7 @@ var UpdateStrategy = Strategy{
 // NoMarkersUpdateStrategy is UpdateStrategy for Config.NoMarkers. The writer compares the key with what the fetch has
 // found.
 var NoMarkersUpdateStrategy = Strategy{
-	Rules:       plan.Rules{Loading: plan.ForWriter},
+	Rules:       miss.Rules{Loading: miss.ForWriter},
 	acquire:     (*Storer).acquireNothing,
 	usefulUntil: (*Storer).usefulNever,
 	store:       (*Storer).storeNothing,
@@ -46,7 +46,7 @@ func (st *Storer) acquireWriteMarkers(ctx context.Context, attempts []*Attempt) 
 
 // OutcomeForWriter returns an update's loaded result, together with what the writer must still find in the key. Call it
 // after the release of the claim, which collects this node's writes until then.
-func (st *Storer) OutcomeForWriter(a *Attempt) plan.Outcome {
+func (st *Storer) OutcomeForWriter(a *Attempt) miss.Outcome {
 	o := a.Outcome
 	if st.NoMarkers {
 		o.Reply = unmarkedReply(a)

@@ -1,0 +1,37 @@
+// Package wrote records in a context that a call with that context has written to Redis. Package session reads the record.
+package causal
+
+import (
+	"context"
+	"sync/atomic"
+)
+
+type writesKey struct{}
+
+type record struct {
+	wrote atomic.Bool
+	outer *record // the record of an enclosing Watch, or nil
+}
+
+// Watch returns a context that records writes.
+func WatchWrites(ctx context.Context) context.Context {
+	return context.WithValue(ctx, writesKey{}, &record{outer: recordOf(ctx)})
+}
+
+// Note records a write. A failed write counts too, because Redis may have executed it.
+func NoteWrite(ctx context.Context) {
+	for r := recordOf(ctx); r != nil; r = r.outer {
+		r.wrote.Store(true)
+	}
+}
+
+// Any reports whether a write was noted since Watch.
+func AnyWrite(ctx context.Context) bool {
+	r := recordOf(ctx)
+	return r != nil && r.wrote.Load()
+}
+
+func recordOf(ctx context.Context) *record {
+	r, _ := ctx.Value(writesKey{}).(*record)
+	return r
+}
