@@ -49,7 +49,7 @@ func prefixesOf(command Command, parts, tracked, exemptions []string) (set prefi
 	if command.Is(NoKeys | Stateful) {
 		return set
 	}
-	keys := KeysOf(command, parts)
+	keys := commandKeys(command, parts)
 	if mayIncludeValues := len(keys) == len(parts)-1; mayIncludeValues {
 		keys = keys[:min(1, len(keys))]
 	}

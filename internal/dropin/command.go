@@ -1,5 +1,3 @@
-// Package cmdinfo describes Redis commands for the drop-in clients: whether they read, write or synchronize, and where
-// their keys are.
 package dropin
 
 import (
@@ -84,7 +82,7 @@ var commands = func() map[string]Command {
 	return all
 }()
 
-// Named returns the command with a name in any case.
+// CommandNamed returns the command with a name in any case.
 func CommandNamed(name string) Command {
 	if c, ok := commands[name]; ok {
 		return c
@@ -96,7 +94,7 @@ func CommandNamed(name string) Command {
 	return Command{Name: name}
 }
 
-// Describe returns the traits of a command with these arguments.
+// DescribeCommand returns the traits of a command with these arguments.
 func DescribeCommand(parts []string) Command {
 	c := CommandNamed(parts[0])
 	switch c.Name {
@@ -124,8 +122,8 @@ func DescribeCommand(parts []string) Command {
 	return c
 }
 
-// Keys returns the keys of a command. If their positions are unknown, it returns all arguments.
-func KeysOf(c Command, parts []string) []string {
+// commandKeys returns the keys of a command. If their positions are unknown, it returns all arguments.
+func commandKeys(c Command, parts []string) []string {
 	args := parts[1:]
 	switch c.Name {
 	case "EVAL", "EVALSHA", "EVAL_RO", "EVALSHA_RO", "FCALL", "FCALL_RO", "BLMPOP", "BZMPOP":
@@ -152,8 +150,8 @@ func KeysOf(c Command, parts []string) []string {
 // PossibleKeys returns the arguments that may name a key which the command reads or writes. It leaves out values,
 // members and other names that a program chooses, because those can be spelled like a cached key.
 //
-// Unlike [Keys], it parses no count or keyword, so it never misses a key. It returns all arguments of a script, which
-// may take keys from ARGV.
+// Unlike commandKeys, it parses no count or keyword, so it never misses a key. It returns all arguments of a script,
+// which may take keys from ARGV.
 func PossibleKeys(c Command, parts []string) []string {
 	args := parts[1:]
 	upTo := func(n int) int { return min(n, len(args)) }

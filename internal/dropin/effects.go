@@ -73,7 +73,7 @@ func orderOf(command Command, parts, exemptions []string) ordering {
 		return commits
 	}
 	if len(exemptions) > 0 {
-		if keys := KeysOf(command, parts); len(keys) > 0 && allUnder(keys, exemptions) {
+		if keys := commandKeys(command, parts); len(keys) > 0 && allUnder(keys, exemptions) {
 			return exempt
 		}
 	}

@@ -2,6 +2,8 @@
 // a loader. Package loadcall interprets the marks. This package imports no cache, so that the bus can use it.
 //
 // All marks share one context key and one counter, so a hit pays for at most one search of its context.
+//
+// In the other direction, [WatchWrites] tells a session that its request has written.
 package causal
 
 import (

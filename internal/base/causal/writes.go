@@ -1,4 +1,3 @@
-// Package wrote records in a context that a call with that context has written to Redis. Package session reads the record.
 package causal
 
 import (
@@ -10,22 +9,22 @@ type writesKey struct{}
 
 type record struct {
 	wrote atomic.Bool
-	outer *record // the record of an enclosing Watch, or nil
+	outer *record // the record of an enclosing WatchWrites, or nil
 }
 
-// Watch returns a context that records writes.
+// WatchWrites returns a context that records whether a call with it has written to Redis. Package session reads that.
 func WatchWrites(ctx context.Context) context.Context {
 	return context.WithValue(ctx, writesKey{}, &record{outer: recordOf(ctx)})
 }
 
-// Note records a write. A failed write counts too, because Redis may have executed it.
+// NoteWrite records a write. A failed write counts too, because Redis may have executed it.
 func NoteWrite(ctx context.Context) {
 	for r := recordOf(ctx); r != nil; r = r.outer {
 		r.wrote.Store(true)
 	}
 }
 
-// Any reports whether a write was noted since Watch.
+// AnyWrite reports whether a write was noted since WatchWrites.
 func AnyWrite(ctx context.Context) bool {
 	r := recordOf(ctx)
 	return r != nil && r.wrote.Load()

@@ -22,7 +22,7 @@ type dedicatedClient struct {
 
 func (p *passThrough) wrapDedicated(redis rueidis.DedicatedClient) *dedicatedClient {
 	retries := p.retries
-	retries.Dedicated = true
+	retries.dedicated = true
 	d := &dedicatedClient{DedicatedClient: redis, parent: p, replies: p.replies, retries: retries}
 	d.hooks.inbox = newInbox(p.replies)
 	return d
@@ -32,7 +32,7 @@ func (d *dedicatedClient) Do(ctx context.Context, command rueidis.Completed) rue
 	if command.NoReply() && d.transaction.IsOpen() {
 		return rueidis.NewErrorResult(errQueuedSubscription)
 	}
-	return d.retries.Do(ctx, command, d.doOnce)
+	return d.retries.do(ctx, command, d.doOnce)
 }
 
 func (d *dedicatedClient) doOnce(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
@@ -48,7 +48,7 @@ func (d *dedicatedClient) DoMulti(ctx context.Context, commands ...rueidis.Compl
 	if queuesSubscription(d.transaction.IsOpen(), commands...) {
 		return connector.FailAll(errQueuedSubscription, len(commands))
 	}
-	return d.retries.DoMulti(ctx, commands, d.doMultiOnce)
+	return d.retries.doMulti(ctx, commands, d.doMultiOnce)
 }
 
 func (d *dedicatedClient) doMultiOnce(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
@@ -67,7 +67,7 @@ func (d *dedicatedClient) Receive(
 		return errQueuedSubscription
 	}
 	return d.parent.receive(ctx, fn, func(ctx context.Context, put messageHandler) error {
-		return d.retries.Receive(ctx, d.DedicatedClient, subscribe, put)
+		return d.retries.receive(ctx, d.DedicatedClient, subscribe, put)
 	})
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/wire/rueidismsg"
 )
 
-var errValueCount = fmt.Errorf("%.0wnearcache: MGET returned another number of values than it had keys", ErrFinal)
+var errValueCount = fmt.Errorf("%.0wnearcache: MGET returned another number of values than it had keys", errFinal)
 
 // readMultiKey is one attempt of DoCache for commands with several keys or none. MGET and JSON.MGET share their cached
 // replies with GET and JSON.GET.

@@ -80,7 +80,7 @@ func (r *Client) DoMultiCache(ctx context.Context, multi ...rueidis.CacheableTTL
 		again, _ := r.readAll(ctx, some)
 		return again
 	}
-	results = r.retries.ContinueMultiCache(ctx, multi, results, attempt)
+	results = r.retries.continueMultiCache(ctx, multi, results, attempt)
 	for i := range results {
 		results[i] = r.orStale(ctx, multi[i].Cmd, multi[i].TTL, began, results[i])
 	}

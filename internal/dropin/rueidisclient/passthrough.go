@@ -22,7 +22,7 @@ type passThrough struct {
 
 // passThroughTo wraps a rueidis client: that of the whole deployment, or one from its Nodes method.
 func (r *Client) passThroughTo(redis rueidis.Client) passThrough {
-	retries := retryPolicy{Pool: r.servers, Client: redis, Disabled: r.config.DisableRetry}
+	retries := retryPolicy{pool: r.servers, client: redis, disabled: r.config.DisableRetry}
 	return passThrough{Client: redis, replies: r.replies, retries: retries, root: r}
 }
 
@@ -35,7 +35,7 @@ func (p *passThrough) effectsOf(commands ...rueidis.Completed) (e dropin.Effects
 
 // Do sends one command.
 func (p *passThrough) Do(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
-	return p.retries.Do(ctx, command, p.doOnce)
+	return p.retries.do(ctx, command, p.doOnce)
 }
 
 func (p *passThrough) doOnce(ctx context.Context, command rueidis.Completed) rueidis.RedisResult {
@@ -52,7 +52,7 @@ func (p *passThrough) DoMulti(ctx context.Context, commands ...rueidis.Completed
 	if queuesSubscription(false, commands...) {
 		return connector.FailAll(errQueuedSubscription, len(commands))
 	}
-	return p.retries.DoMulti(ctx, commands, p.doMultiOnce)
+	return p.retries.doMulti(ctx, commands, p.doMultiOnce)
 }
 
 func (p *passThrough) doMultiOnce(ctx context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
@@ -79,7 +79,7 @@ func (p *passThrough) DoMultiCache(ctx context.Context, multi ...rueidis.Cacheab
 // Receive passes messages to fn.
 func (p *passThrough) Receive(ctx context.Context, subscribe rueidis.Completed, fn func(rueidis.PubSubMessage)) error {
 	return p.receive(ctx, fn, func(ctx context.Context, put messageHandler) error {
-		return p.retries.Receive(ctx, p.Client, subscribe, put)
+		return p.retries.receive(ctx, p.Client, subscribe, put)
 	})
 }
 
@@ -87,7 +87,7 @@ func (p *passThrough) Receive(ctx context.Context, subscribe rueidis.Completed, 
 func (p *passThrough) DoStream(ctx context.Context, command rueidis.Completed) rueidis.RedisResultStream {
 	e := p.effectsOf(command)
 	if err := p.replies.Before(ctx, &e); err != nil {
-		return p.retries.FailedStream(err)
+		return p.retries.failedStream(err)
 	}
 	defer p.replies.After(&e)
 	return p.Client.DoStream(ctx, command)
@@ -97,7 +97,7 @@ func (p *passThrough) DoStream(ctx context.Context, command rueidis.Completed) r
 func (p *passThrough) DoMultiStream(ctx context.Context, commands ...rueidis.Completed) rueidis.MultiRedisResultStream {
 	e := p.effectsOf(commands...)
 	if err := p.replies.Before(ctx, &e); err != nil {
-		return p.retries.FailedStream(err)
+		return p.retries.failedStream(err)
 	}
 	defer p.replies.After(&e)
 	return p.Client.DoMultiStream(ctx, commands...)

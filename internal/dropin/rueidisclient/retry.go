@@ -1,6 +1,3 @@
-// Package retry applies rueidis's retry rules to the calls of the rueidis drop-in client, and converts their errors to
-// rueidis's types. rueidis's own retries are off, because typed caches share the connections and follow the retry rules
-// of package send.
 package rueidisclient
 
 import (
@@ -24,16 +21,19 @@ import (
 	"github.com/go-nearcache/nearcache/internal/wire/secret"
 )
 
-// ErrFinal marks an error of the drop-in client that must not be retried, because another attempt would fail in the
-// same way.
-var ErrFinal = errors.New("the error is not retried")
+// This file applies rueidis's retry rules, and converts errors to rueidis's types. rueidis's own retries are off,
+// because typed caches share the connections and follow the retry rules of package send.
 
-// A Policy retries the calls on one client.
+// errFinal marks an error of the drop-in client that must not be retried, because another attempt would fail in the
+// same way.
+var errFinal = errors.New("the error is not retried")
+
+// A retryPolicy retries the calls on one client.
 type retryPolicy struct {
-	Pool      *servers.Pool  // has the user's RetryDelay
-	Client    rueidis.Client // Pool.Client or one of its nodes; its mode selects the rules
-	Disabled  bool           // the user's DisableRetry
-	Dedicated bool           // the calls use a connection that cannot be replaced
+	pool      *servers.Pool  // has the user's RetryDelay
+	client    rueidis.Client // pool.Client or one of its nodes; its mode selects the rules
+	disabled  bool           // the user's DisableRetry
+	dedicated bool           // the calls use a connection that cannot be replaced
 }
 
 // These functions make one attempt.
@@ -48,20 +48,22 @@ type (
 // noRetry is a delay that ends the retries, like any negative result of RetryDelay.
 const noRetry time.Duration = -1
 
-// Do sends a command. It retries a retryable command, such as a read, after a transient error.
-func (p retryPolicy) Do(ctx context.Context, command rueidis.Completed, attempt sendOne) rueidis.RedisResult {
-	if !command.IsRetryable() || p.Disabled {
+// do sends a command. It retries a retryable command, such as a read, after a transient error.
+func (p retryPolicy) do(ctx context.Context, command rueidis.Completed, attempt sendOne) rueidis.RedisResult {
+	if !command.IsRetryable() || p.disabled {
 		return p.withRueidisError(attempt(ctx, command))
 	}
 	saved := save(command)
 	first := attempt(ctx, command)
-	return p.retryOne(ctx, saved, first, func() rueidis.RedisResult { return attempt(ctx, saved.build(p.Client.B())) })
+	return p.retryOne(ctx, saved, first, func() rueidis.RedisResult { return attempt(ctx, saved.build(p.client.B())) })
 }
 
-// DoMulti sends a pipeline. After a transient error, it retries the commands that are safe to repeat.
-func (p retryPolicy) DoMulti(ctx context.Context, commands []rueidis.Completed, attempt sendMany) []rueidis.RedisResult {
+// doMulti sends a pipeline. After a transient error, it retries the commands that are safe to repeat.
+func (p retryPolicy) doMulti(
+	ctx context.Context, commands []rueidis.Completed, attempt sendMany,
+) []rueidis.RedisResult {
 	var saved []savedCommand
-	if !p.Disabled && slices.ContainsFunc(commands, func(c rueidis.Completed) bool { return c.IsRetryable() }) {
+	if !p.disabled && slices.ContainsFunc(commands, func(c rueidis.Completed) bool { return c.IsRetryable() }) {
 		saved = saveAll(commands)
 	}
 	if ctx.Done() != nil {
@@ -69,27 +71,27 @@ func (p retryPolicy) DoMulti(ctx context.Context, commands []rueidis.Completed, 
 	}
 	first := attempt(ctx, commands...)
 	return p.retry(ctx, saved, first, func(some []int) []rueidis.RedisResult {
-		return attempt(ctx, lists.Map(some, func(i int) rueidis.Completed { return saved[i].build(p.Client.B()) })...)
+		return attempt(ctx, lists.Map(some, func(i int) rueidis.Completed { return saved[i].build(p.client.B()) })...)
 	})
 }
 
-// Receive subscribes, and subscribes again after a transient error.
-func (p retryPolicy) Receive(
+// receive subscribes, and subscribes again after a transient error.
+func (p retryPolicy) receive(
 	ctx context.Context, redis rueidis.CoreClient, subscribe rueidis.Completed, fn func(rueidis.PubSubMessage),
 ) error {
-	return p.Do(ctx, subscribe, func(ctx context.Context, subscribe rueidis.Completed) rueidis.RedisResult {
+	return p.do(ctx, subscribe, func(ctx context.Context, subscribe rueidis.Completed) rueidis.RedisResult {
 		return rueidis.NewErrorResult(redis.Receive(ctx, subscribe, fn))
 	}).NonRedisError()
 }
 
-// DoCache makes a cached read, and retries it after a transient error. attempt must not send the command itself: see
-// Copy.
-func (p retryPolicy) DoCache(ctx context.Context, command rueidis.Cacheable, attempt readOne) rueidis.RedisResult {
+// doCache makes a cached read, and retries it after a transient error. attempt must not send the command itself: see
+// copyForRetry.
+func (p retryPolicy) doCache(ctx context.Context, command rueidis.Cacheable, attempt readOne) rueidis.RedisResult {
 	return p.retryOne(ctx, saveRead(command), attempt(), attempt)
 }
 
-// ContinueMultiCache is DoCache for several reads, whose first attempt has returned results.
-func (p retryPolicy) ContinueMultiCache(
+// continueMultiCache is doCache for several reads, whose first attempt has returned results.
+func (p retryPolicy) continueMultiCache(
 	ctx context.Context, multi []rueidis.CacheableTTL, results []rueidis.RedisResult, attempt readMany,
 ) []rueidis.RedisResult {
 	if !slices.ContainsFunc(results, failed) {
@@ -134,7 +136,7 @@ func (p retryPolicy) retry(
 }
 
 func (p retryPolicy) mayRetry(ctx context.Context) bool {
-	return !p.Disabled && !p.Pool.IsClosed() && !send.Expired(ctx)
+	return !p.disabled && !p.pool.IsClosed() && !send.Expired(ctx)
 }
 
 func failed(result rueidis.RedisResult) bool { return reply.FirstError(result.Error()) != nil }
@@ -173,9 +175,9 @@ func (p retryPolicy) groupLength(commands []savedCommand) int {
 }
 
 // routesBySlot reports whether the commands of a pipeline may go to different servers.
-func (p retryPolicy) routesBySlot() bool { return p.inCluster() && !p.Dedicated }
+func (p retryPolicy) routesBySlot() bool { return p.inCluster() && !p.dedicated }
 
-func (p retryPolicy) inCluster() bool { return p.Client.Mode() == rueidis.ClientModeCluster }
+func (p retryPolicy) inCluster() bool { return p.client.Mode() == rueidis.ClientModeCluster }
 
 // chooseInGroup returns the index from which a group of commands is sent again, and the delay before that. A negative
 // delay means no retry.
@@ -218,15 +220,15 @@ func repeatable(commands []savedCommand, results []rueidis.RedisResult) bool {
 }
 
 // finalErrors look like network errors, but are not retried.
-var finalErrors = []error{errs.ErrDisconnected, servers.ErrNotReached, rueidis.ErrNoSlot, ErrFinal}
+var finalErrors = []error{errs.ErrDisconnected, servers.ErrNotReached, rueidis.ErrNoSlot, errFinal}
 
 // transient reports whether another attempt may succeed.
 func (p retryPolicy) transient(err error, subscription bool) bool {
 	if slices.ContainsFunc(finalErrors, func(final error) bool { return errors.Is(err, final) }) {
 		return false
 	}
-	if errors.Is(err, rueidis.ErrClosing) && p.Client != p.Pool.Client { // a client from Nodes never gets new connections
-		return false
+	if errors.Is(err, rueidis.ErrClosing) && p.client != p.pool.Client {
+		return false // a client from Nodes never gets new connections
 	}
 	switch cluster := p.inCluster(); reply.Classify(err) {
 	case reply.Loading:
@@ -234,11 +236,11 @@ func (p retryPolicy) transient(err error, subscription bool) bool {
 	case reply.TryAgain, reply.ClusterDown:
 		return cluster
 	case reply.Moved, reply.Ask: // rueidis itself follows redirections, except for subscriptions
-		return cluster && subscription && !p.Dedicated
+		return cluster && subscription && !p.dedicated
 	case reply.None, reply.MaxClients: // a network error; rueidis treats "max clients" as one too
-		return !p.Dedicated
+		return !p.dedicated
 	case reply.ReadOnly, reply.MasterDown: // a retry helps, because nearcache reconnects to the new primary
-		return !p.Dedicated && !cluster
+		return !p.dedicated && !cluster
 	}
 	return false
 }
@@ -250,8 +252,8 @@ const maxDefaultDelay = time.Second
 
 // delay returns how long to wait after a number of failed attempts. A negative delay ends the retries.
 func (p retryPolicy) delay(attempts int, command savedCommand, result rueidis.RedisResult) time.Duration {
-	if custom := p.Pool.Redis.RetryDelay; custom != nil {
-		return custom(attempts, command.build(p.Client.B()), p.withRueidisError(result).Error())
+	if custom := p.pool.Redis.RetryDelay; custom != nil {
+		return custom(attempts, command.build(p.client.B()), p.withRueidisError(result).Error())
 	}
 	isRead := command.IsReadOnly() && !command.NoReply() // rueidis also flags a subscription as read-only
 	if isRead && errors.Is(result.Error(), conn.ErrStillReplica) {
@@ -266,8 +268,8 @@ func hasTimeFor(ctx context.Context, delay time.Duration) bool {
 	return !ok || time.Until(deadline) > delay
 }
 
-// FailedStream returns a stream that has only an error.
-func (p retryPolicy) FailedStream(err error) rueidis.RedisResultStream {
+// failedStream returns a stream that has only an error.
+func (p retryPolicy) failedStream(err error) rueidis.RedisResultStream {
 	return rueidis.NewErrorResultStream(p.withRueidisError(rueidis.NewErrorResult(err)).Error())
 }
 
@@ -281,7 +283,7 @@ func (p retryPolicy) withRueidisError(result rueidis.RedisResult) rueidis.RedisR
 	switch secret.Unredacted(err).(type) { //nolint:errorlint // an error that wraps one of these says more
 	case *dial.Error, *rueidis.RedisError:
 		if text, ok := reply.Text(err); ok && rueidismsg.Check() == nil {
-			return rueidis.NewErrorResult(rueidismsg.Error(p.Pool.Secrets.Hide(text)))
+			return rueidis.NewErrorResult(rueidismsg.Error(p.pool.Secrets.Hide(text)))
 		}
 	}
 	if unsent, ok := err.(*dial.Error); ok { //nolint:errorlint // as above

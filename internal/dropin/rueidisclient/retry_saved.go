@@ -41,7 +41,7 @@ func saveRead(command rueidis.Cacheable) savedCommand {
 	return savedCommand{rueidis.Completed(command).ToRetryable(), command.Commands()}
 }
 
-// Copy returns a copy of a DoCache command that can be sent with Do.
+// copyForRetry returns a copy of a DoCache command that can be sent with Do.
 func copyForRetry(b rueidis.Builder, command rueidis.Cacheable) rueidis.Completed {
 	return saveRead(command).build(b)
 }

@@ -31,7 +31,7 @@ func (m modal) Mode() rueidis.ClientMode   { return m.mode }
 func newPolicy(mode rueidis.ClientMode) retryPolicy {
 	pool := &servers.Pool{Client: modal{mode: mode}}
 	pool.Secrets = new(secret.Keeper)
-	return retryPolicy{Pool: pool, Client: pool.Client}
+	return retryPolicy{pool: pool, client: pool.Client}
 }
 
 // commandOfText builds a read for GET, a retryable write for a name that ends in "!", and a plain write otherwise.
@@ -85,9 +85,9 @@ func TestWhichCommandsOfAPipelineAreRetried(t *testing.T) {
 	} {
 		mode, _, dedicated := strings.Cut(c.client, " ")
 		p := newPolicy(rueidis.ClientMode(mode))
-		p.Dedicated = dedicated
+		p.dedicated = dedicated
 		var sent [][]string
-		p.DoMulti(t.Context(), lists.Map(strings.Split(c.commands, ","), commandOfText), func(_ context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
+		p.doMulti(t.Context(), lists.Map(strings.Split(c.commands, ","), commandOfText), func(_ context.Context, commands ...rueidis.Completed) []rueidis.RedisResult {
 			sent = append(sent, lists.Map(commands, func(command rueidis.Completed) string {
 				defer clear(command.Commands()) // as rueidis does
 				return strings.Join(command.Commands(), " ")
@@ -131,7 +131,7 @@ func TestDefaultDelaysAreThoseOfRueidis(t *testing.T) {
 
 func TestARedactedReplyIsARedisError(t *testing.T) {
 	p := newPolicy(rueidis.ClientModeStandalone)
-	secrets := p.Pool.Secrets
+	secrets := p.pool.Secrets
 	secrets.Add("sesame")
 	for _, err := range []error{
 		secrets.Redact(rueidismsg.Error("NOPERM sesame")),

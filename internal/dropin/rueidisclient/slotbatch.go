@@ -73,7 +73,7 @@ func isSlotBatch(commands []rueidis.Completed) bool {
 	return true
 }
 
-var errReplyCount = fmt.Errorf("%.0wnearcache: Redis returned a wrong number of replies", ErrFinal)
+var errReplyCount = fmt.Errorf("%.0wnearcache: Redis returned a wrong number of replies", errFinal)
 
 // elementsOf returns the elements of an array reply of the given length. For any other reply, it returns nil and a
 // failed result.

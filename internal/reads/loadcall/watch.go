@@ -8,7 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/values/reqctx"
 )
 
-// A watch is the context of a running function. It records whether the function checks for cancellation. reqctx.Walk
+// A watch is the context of a running function. It records whether the function checks for cancellation. Package reqctx
 // knows this type by its name, and expects the parent in the first field.
 type watch struct {
 	context.Context

@@ -1,5 +1,3 @@
-// Package readpolicy decides whether L1 may still answer a read whose first lookup was not a hit: after a fence, or
-// under Options.OnDisconnect. Typed caches and the drop-in clients share it.
 package readpolicy
 
 import (

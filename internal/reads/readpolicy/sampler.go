@@ -1,4 +1,3 @@
-// Package sample selects a fraction of all reads.
 package readpolicy
 
 import (

@@ -1,7 +1,3 @@
-// Package readview has a view of L1 that cannot store entries.
-//
-// Typed and derived caches store an erased.Inline, a header followed by a value, but code without type parameters names
-// only the header. If that code could store a bare header, the next hit would return the heap bytes behind it.
 package readpolicy
 
 import (
@@ -12,6 +8,9 @@ import (
 // A View is a localcache.View that can look entries up and evict them, but not store them. H is the type of an entry's
 // value, or of the header at its start.
 //
+// Typed and derived caches store an erased.Inline, a header followed by a value, but code without type parameters names
+// only the header. If that code could store a bare header, the next hit would return the heap bytes behind it.
+//
 // It embeds the localcache.View, because a method that forwards Get is too long to be inlined.
 type View[H any] struct {
 	Fill struct{} // hides the method
@@ -21,7 +20,7 @@ type View[H any] struct {
 // full gives the embedded field a name that other packages cannot use.
 type full[H any] = localcache.View[H]
 
-// Of returns v without Fill.
+// ViewOf returns v without Fill.
 func ViewOf[V any](v *localcache.View[V]) View[V] { return View[V]{full: v} }
 
 // NewInline returns an empty view whose entries are a header H followed by a value V.

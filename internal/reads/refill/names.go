@@ -1,5 +1,3 @@
-// Package names remembers the keys ("names") that a cache has stored in L1, because L1 itself knows only their hashes.
-// The names are packed into byte slices, which the garbage collector need not scan. A Budget limits their memory.
 package refill
 
 import (
@@ -10,6 +8,9 @@ import (
 	"sync/atomic"
 	"unsafe"
 )
+
+// This file remembers the keys ("names") that a cache has stored in L1, because L1 itself knows only their hashes.
+// The names are packed into byte slices, which the garbage collector need not scan. A NameBudget limits their memory.
 
 const (
 	// The first chunk of a list is small, because a client may have thousands of caches. Each further chunk is twice as
@@ -22,17 +23,17 @@ const (
 	// mostName is the length of the longest key that a list stores. Longer keys are skipped.
 	mostName = leastChunk/2 - headBytes
 
-	// headBytes is the size of the header before each key: one byte for its length, and four for its Time.
+	// headBytes is the size of the header before each key: one byte for its length, and four for its NameTime.
 	headBytes = 1 + 4
 )
 
-// A Budget limits the total memory of a client's lists.
+// A NameBudget limits the total memory of a client's lists.
 type NameBudget struct {
 	free atomic.Int64
 	took func(bytes int64)
 }
 
-// NewBudget returns a budget of the given size. took is called with the bytes that a list allocates, and with a
+// NewNameBudget returns a budget of the given size. took is called with the bytes that a list allocates, and with a
 // negative number when the list frees them.
 func NewNameBudget(bytes int64, took func(bytes int64)) *NameBudget {
 	b := &NameBudget{took: took}
@@ -49,17 +50,17 @@ func (b *NameBudget) take(bytes int64, anyway bool) bool {
 	return true
 }
 
-// A Time says when a key was added. Its clock ticks about once a millisecond, and wraps around after about 52 days.
+// A NameTime says when a key was added. Its clock ticks about once a millisecond, and wraps after about 52 days.
 type NameTime uint32
 
-// At returns the Time of an instant in nanoseconds.
+// NameTimeAt returns the NameTime of an instant in nanoseconds.
 func NameTimeAt(nanoseconds int64) NameTime { return NameTime(nanoseconds >> 20) }
 
 // After reports whether t is later than other.
 func (t NameTime) After(other NameTime) bool { return int32(t-other) > 0 }
 
-// A List holds the keys that one cache has stored in L1. A key that was stored several times may appear several times.
-// A nil List stores nothing.
+// Names holds the keys that one cache has stored in L1. A key that was stored several times may appear several times.
+// A nil Names stores nothing.
 type Names struct {
 	budget *NameBudget
 	// needed reports whether the record of a key, added at the given time, is still useful and is the key's latest
@@ -73,7 +74,7 @@ type Names struct {
 	closed bool
 }
 
-// NewList returns an empty list, which uses no memory of the budget yet.
+// NewNames returns an empty list, which uses no memory of the budget yet.
 func NewNames(budget *NameBudget, needed func(name string, added NameTime) bool) *Names {
 	return &Names{budget: budget, needed: needed}
 }
@@ -135,7 +136,8 @@ func records(chunk []byte) iter.Seq[[]byte] {
 
 // read returns the key and the time in a record. The key shares the record's memory.
 func read(record []byte) (name string, added NameTime) {
-	return unsafe.String(unsafe.SliceData(record[headBytes:]), len(record)-headBytes), NameTime(binary.LittleEndian.Uint32(record[1:]))
+	text := record[headBytes:]
+	return unsafe.String(unsafe.SliceData(text), len(text)), NameTime(binary.LittleEndian.Uint32(record[1:]))
 }
 
 // Newest yields the keys and their times, the newest first. Some may no longer be needed. Add may be called

@@ -179,7 +179,7 @@ func (w *watcher) lostSince(successor servers.ReplicationSample) localcache.Inst
 // as pending deletions, and returns their number.
 func (w *watcher) repeat(ctx context.Context, since localcache.Instant) (repeated int) {
 	var stored []*invalidation
-	for batch := range slices.Chunk(w.listed(), repeatBatchKeys) { // release the lock between batches: writes need it too
+	for batch := range slices.Chunk(w.listed(), repeatBatchKeys) { // unlock between batches: writes need the lock too
 		w.mu.Lock()
 		for _, i := range batch {
 			switch {

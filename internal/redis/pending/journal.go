@@ -20,7 +20,8 @@ import (
 //  1. The primary acknowledges DEL k, and is replaced before its replica has received that command.
 //  2. The new primary still holds the old value of k, and every node serves it until its TTL ends.
 //
-// A repeat is always a deletion, so only the keys of caches that may hold copies are remembered: see Store.Repeatable.
+// A repeat is always a deletion, so only the keys of caches that may hold copies are remembered: see
+// RepeatStore.Repeatable.
 type acknowledged struct {
 	Repeated atomic.Uint64 // invalidations that were queued again, since Open
 
@@ -51,7 +52,7 @@ func (o Origin) isPrimary() bool { return o.server.InTopology() && o.server.RunI
 
 // An invalidation is the latest acknowledged invalidation of an item.
 type invalidation struct {
-	key, name string             // see Store.Repeatable
+	key, name string             // see RepeatStore.Repeatable
 	at        localcache.Instant // after the acknowledgement
 	gone      time.Duration      // see l2.Store.Delete
 	sum       checksum           // of the value that Repeats.WriteThrough has written; otherwise 0

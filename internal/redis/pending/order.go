@@ -1,13 +1,3 @@
-// Package order lists this node's unfinished writes by key, so that a later write can wait for them. Otherwise:
-//
-//  1. A write times out, but stays in the queue of its connection.
-//  2. Redis acknowledges the caller's next write on another connection.
-//  3. The first write arrives, and undoes the second.
-//
-// A call waits only for the writes that are listed when it asks. If it waited until its key is idle, the calls that
-// fail meanwhile would keep a busy key waiting for ever.
-//
-// Package l2 decides which writes to list (order.go), and who waits for them (turn.go).
 package pending
 
 import (
@@ -21,7 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
-// A Kind says what an unfinished write is, and so who waits for it.
+// A WriteKind says what an unfinished write is, and so who waits for it.
 type WriteKind int
 
 // The kinds. A command is overdue from the timeout of its round trip until its reply, or the end of its connection.
@@ -30,13 +20,24 @@ const (
 	OverdueValue                     // an overdue command that writes a value
 	Unsettled                        // an overdue value or copy, until the node has dealt with its arrival
 	FillWrite                        // a command that stores a load's value without a lease, and whose caller has left
-	DeletionWrite                    // a call that deletes and whose caller has left, or the delivery of a pending deletion
+	DeletionWrite                    // a deleting call whose caller has left, or the delivery of a pending deletion
 	OverdueDeletion                  // an overdue command that deletes
 	Overwrite                        // a running SET that replaces a pending deletion
 	kindCount
 )
 
-// A Table lists unfinished writes. The zero value is ready, and all methods may be called from any goroutine.
+// A WriteOrder lists this node's unfinished writes by key, so that a later write can wait for them. Otherwise:
+//
+//  1. A write times out, but stays in the queue of its connection.
+//  2. Redis acknowledges the caller's next write on another connection.
+//  3. The first write arrives, and undoes the second.
+//
+// A call waits only for the writes that are listed when it asks. If it waited until its key is idle, the calls that
+// fail meanwhile would keep a busy key waiting for ever.
+//
+// Package l2 decides which writes to list (order.go), and who waits for them (turn.go).
+//
+// The zero value is ready, and all methods may be called from any goroutine.
 type WriteOrder struct {
 	listed atomic.Int64  // the number of writes; while it is 0, calls skip the lock
 	begun  atomic.Uint64 // the Mark of the latest write

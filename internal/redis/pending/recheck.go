@@ -6,8 +6,8 @@ import (
 )
 
 // A recheck is the repeat of an invalidation that was sent inside a transaction, whose end no scope reports. It is a
-// second deletion with several rounds of Delay: it is sent after the first, and after each in which a caller's context
-// has ended.
+// second deletion with several rounds of RepeatDelay: it is sent after the first, and after each in which a caller's
+// context has ended.
 //
 // The transaction may have ended before the invalidation, or be that of a test. So neither WaitPending nor Close waits
 // until a recheck is due. A later write does not end it, because that write may be another transaction's.

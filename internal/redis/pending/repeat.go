@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A Store is all that Repeats know of Redis and the caches.
+// A RepeatStore is all that Repeats know of Redis and the caches.
 type RepeatStore interface {
 	Owner(key string) Primary
 	MayFailOver() bool
@@ -38,6 +38,10 @@ type Primary interface {
 }
 
 // Repeats holds the invalidations that a node may have to send again.
+//
+// A node also repeats invalidations that Redis has not lost. After FAILOVER or CLUSTER FAILOVER, those are the ones
+// since its last sample. After a restart or the removal of a shard, they begin 10 s earlier. A node watches only the
+// primary to which it sent a command, and waits only for the replicas that this primary lists.
 type Repeats struct {
 	acknowledged
 	second, rechecks secondDeletions
@@ -45,7 +49,7 @@ type Repeats struct {
 
 const repeatBatchKeys = 500 // keys for each hold of a lock
 
-// New returns the Repeats of a client.
+// NewRepeats returns the Repeats of a client.
 func NewRepeats(store RepeatStore, logger *slog.Logger) *Repeats {
 	r := &Repeats{acknowledged: acknowledged{store: store, logger: logger}}
 	r.second.store, r.rechecks.store = store, store
@@ -66,7 +70,7 @@ func (r *Repeats) WriteAndRemember(keys []string, write func() []error) []error 
 	return failures
 }
 
-// ScheduleSecondDeletion deletes keys once more after Delay, if their caches may hold copies. For gone, see
+// ScheduleSecondDeletion deletes keys once more after RepeatDelay, if their caches may hold copies. For gone, see
 // l2.Store.Delete.
 func (r *Repeats) ScheduleSecondDeletion(keys []string, gone time.Duration) {
 	for _, key := range keys {

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearcache/nearcache/localcache"
 )
 
-// A fake is a Store with one Primary.
+// A fake is a RepeatStore with one Primary.
 type fake struct {
 	queue            *Queue // only for its tickets
 	restarts, queued atomic.Int64

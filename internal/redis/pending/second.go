@@ -11,10 +11,10 @@ import (
 	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
-// Delay is how long a cancelled write may take to commit.
+// RepeatDelay is how long a cancelled write may take to commit.
 const RepeatDelay = time.Second
 
-// secondDeletions repeats the deletion that follows a cancelled database write, after Delay. Without the repeat:
+// secondDeletions repeats the deletion that follows a cancelled database write, after RepeatDelay. Without the repeat:
 //
 //  1. A request is cancelled while the database commits its write. The driver returns at once.
 //  2. The program deletes the key, and a reader loads the old row.
@@ -22,7 +22,7 @@ const RepeatDelay = time.Second
 //
 // As the repeat after a failover (see acknowledged), it deletes only a copy. A later write on this node ends the
 // repeat. A repeat becomes a pending deletion only when it is due, so until then it delays no call.
-// Deletions of one item share one second deletion, which is due Delay after the last of them.
+// Deletions of one item share one second deletion, which is due RepeatDelay after the last of them.
 type secondDeletions struct {
 	store    RepeatStore
 	count    atomic.Int64 // len(byName); while it is 0, writes skip the lock
@@ -38,7 +38,7 @@ type secondDeletions struct {
 
 // A secondDeletion is the repeat of an item's latest deletion.
 type secondDeletion struct {
-	key, name string   // see Store.Repeatable
+	key, name string   // see RepeatStore.Repeatable
 	pending   Entry    // what to queue; it is prepared at once, because the cache may close first
 	ticket    Ticket   // of the earliest deletion that this one repeats; a recheck has none
 	recheck   *recheck // nil for a second deletion

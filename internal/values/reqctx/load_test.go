@@ -31,7 +31,7 @@ func TestRequestsOfOneShapeShareAStandIn(t *testing.T) {
 		return keys.Borrow(context.WithValue(context.Background(), k, v)).StandIn()
 	}
 	first := bare("tenant", "acme")
-	if got := first.peek(key("tenant")); got.Data != nil || got.Kind != Plain {
+	if got := first.peek(key("tenant")); got.data != nil || got.kind != Plain {
 		t.Errorf("the request keeps %+v", got)
 	}
 	if bare("tenant", "globex") != first {
@@ -52,12 +52,12 @@ func TestMergedStandInWithholdsWhatAnyReaderHas(t *testing.T) {
 	none := context.Background()
 	listed := Merge([]*Request{standIn(none, "a", slog.Default()), standIn(none, "a", "acme"), standIn(none, "b", slog.Default())})
 	partial := Merge([]*Request{standIn(none, "a", "acme"), standIn(opaque{none}, "b", nil)})
-	for name, test := range map[string]struct{ got, want Value }{
-		"a logger and a tenant": {listed.peek(key("a")), Value{Kind: Plain, State: Withheld}},
-		"a logger":              {listed.peek(key("b")), Value{Kind: Logger, State: Withheld}},
-		"no reader has it":      {listed.peek(key("c")), Value{}},
-		"one reader has it":     {partial.peek(key("a")), Value{Kind: Plain, State: Withheld}},
-		"one reader may":        {partial.peek(key("c")), Value{State: Lost}},
+	for name, test := range map[string]struct{ got, want ctxValue }{
+		"a logger and a tenant": {listed.peek(key("a")), ctxValue{kind: Plain, state: valueWithheld}},
+		"a logger":              {listed.peek(key("b")), ctxValue{kind: Logger, state: valueWithheld}},
+		"no reader has it":      {listed.peek(key("c")), ctxValue{}},
+		"one reader has it":     {partial.peek(key("a")), ctxValue{kind: Plain, state: valueWithheld}},
+		"one reader may":        {partial.peek(key("c")), ctxValue{state: valueLost}},
 	} {
 		if test.got != test.want {
 			t.Errorf("%s: %+v, want %+v", name, test.got, test.want)

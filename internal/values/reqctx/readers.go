@@ -16,7 +16,7 @@ type Readers struct {
 	Keys *Keys
 
 	mu      sync.Mutex
-	carried map[any]Value // all withheld
+	carried map[any]ctxValue // all withheld
 }
 
 // Coverage says which context keys Observe has checked for a reader: the first n of Keys.read, or everyKey.
@@ -27,9 +27,9 @@ const everyKey Coverage = math.MaxInt
 // Observe records under which keys a reader's context has values.
 func (r *Readers) Observe(ctx context.Context) Coverage {
 	complete := true
-	note := func(key any, v Value) { complete = r.note(key, v.Withhold()) && complete }
+	note := func(key any, v ctxValue) { complete = r.note(key, v.withhold()) && complete }
 	coverage := everyKey
-	rest := Walk(ctx, func(key, data any) { note(key, Value{Kind: KindOf(data)}) })
+	rest := walkContext(ctx, func(key, data any) { note(key, ctxValue{kind: KindOf(data)}) })
 	if rest != nil {
 		learned := r.Keys.read.all()
 		coverage = Coverage(len(learned))
@@ -37,7 +37,7 @@ func (r *Readers) Observe(ctx context.Context) Coverage {
 			if outer, ok := rest.(*Load); ok {
 				note(key, outer.origin.peek(key))
 			} else {
-				note(key, Value{Kind: KindOf(rest.Value(key))})
+				note(key, ctxValue{kind: KindOf(rest.Value(key))})
 			}
 		}
 	}
@@ -49,16 +49,16 @@ func (r *Readers) Observe(ctx context.Context) Coverage {
 
 // note records a reader's context key if its value is withheld. It reports false if that value is lost, or carried is
 // full.
-func (r *Readers) note(key any, v Value) bool {
-	if v.State != Withheld {
-		return v.State == Present
+func (r *Readers) note(key any, v ctxValue) bool {
+	if v.state != valueWithheld {
+		return v.state == valuePresent
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if known := r.carried[key]; Graver(known, v) != known && len(r.carried) < maxKeys {
-		lists.Put(&r.carried, CopyOf(key).Data, v)
+	if known := r.carried[key]; graver(known, v) != known && len(r.carried) < maxKeys {
+		lists.Put(&r.carried, copyOf(key).data, v)
 	}
-	return r.carried[key].State == Withheld
+	return r.carried[key].state == valueWithheld
 }
 
 // StandIn returns the stand-in for a load of items whose readers Observe has checked that far. The values of the other
@@ -70,6 +70,6 @@ func (r *Readers) StandIn(observed Coverage) *Request {
 	if observed != everyKey {
 		checked = r.Keys.read.all()[:observed]
 	}
-	copies := lists.Map(checked, func(key any) Entry { return Entry{Key: key, Value: r.carried[key]} })
+	copies := lists.Map(checked, func(key any) ctxEntry { return ctxEntry{key: key, value: r.carried[key]} })
 	return r.Keys.newStandIn(copies, observed != everyKey)
 }

@@ -18,7 +18,7 @@ type Request struct {
 	standIn  bool            // it has no values and no caller, and serves a background load: see detached.go
 
 	mu      sync.Mutex
-	copies  []Entry
+	copies  []ctxEntry
 	covered int             // how many of the context keys in Keys.read Leave has copied from rest
 	rest    context.Context // the caller's context layers that cannot list their values; nil if none, or if lost
 	hasLost bool            // the caller has returned, so the uncopied values of its context are gone
@@ -33,7 +33,7 @@ func (k *Keys) Borrow(ctx context.Context) *Request {
 	if deadline, limited := ctx.Deadline(); limited {
 		r.deadline = deadline
 	}
-	r.copies, r.rest = CopyAll(ctx)
+	r.copies, r.rest = copyAll(ctx)
 	if r.rest != nil {
 		r.outer, _ = r.rest.Value(loadKey{}).(*Load)
 	}
@@ -68,55 +68,55 @@ func (r *Request) dropRest() {
 	}
 	learned := r.keys.read.all()
 	for _, key := range learned {
-		r.copies = append(r.copies, Entry{Key: key, Value: r.fromRest(key)})
+		r.copies = append(r.copies, ctxEntry{key: key, value: r.fromRest(key)})
 	}
 	r.covered = len(learned)
-	span, _ := CopyAll(trace.ContextWithSpan(context.Background(), trace.SpanFromContext(r.rest)))
+	span, _ := copyAll(trace.ContextWithSpan(context.Background(), trace.SpanFromContext(r.rest)))
 	r.copies = append(r.copies, span...)
 	r.rest, r.hasLost = nil, true
 }
 
 // Value returns nil instead of a value that ends with the request, such as a transaction. Only a Load gets those.
 func (r *Request) Value(key any) any {
-	if v := r.peek(key); !v.Kind.EndsWithRequest() {
-		return v.Data
+	if v := r.peek(key); !v.kind.endsWithRequest() {
+		return v.data
 	}
 	return nil
 }
 
 // find returns the value of a context key. For a read inside a loader, it may return the outer load to ask instead.
-func (r *Request) find(key any) (Value, *Load) {
+func (r *Request) find(key any) (ctxValue, *Load) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range r.copies {
-		if e := &r.copies[i]; e.Key == key {
-			return e.Get(), nil
+		if e := &r.copies[i]; e.key == key {
+			return e.get(), nil
 		}
 	}
 	if r.hasLost {
-		return Value{State: Lost}, nil
+		return ctxValue{state: valueLost}, nil
 	}
 	switch rest := r.rest.(type) {
 	case nil:
-		return Value{}, nil
+		return ctxValue{}, nil
 	case *Load:
-		return Value{}, rest
+		return ctxValue{}, rest
 	default:
 		return r.fromRest(key), nil
 	}
 }
 
 // fromRest looks up a key in another library's context. There, nil may mean a value that DetachedRefresh hides.
-func (r *Request) fromRest(key any) Value {
+func (r *Request) fromRest(key any) ctxValue {
 	data := r.rest.Value(key)
 	if data == nil && r.outer != nil && r.outer.hides(key) {
 		return r.outer.origin.peek(key)
 	}
-	return CopyOf(data)
+	return copyOf(data)
 }
 
 // peek looks up a context value without side effects.
-func (r *Request) peek(key any) Value {
+func (r *Request) peek(key any) ctxValue {
 	v, outer := r.find(key)
 	if outer != nil {
 		v = outer.origin.peek(key)
@@ -125,9 +125,9 @@ func (r *Request) peek(key any) Value {
 }
 
 // take is peek for a loader. It also tells the loads whose loaders have made this read.
-func (r *Request) take(key any) Value {
+func (r *Request) take(key any) ctxValue {
 	v, outer := r.find(key)
-	isHidden := v.IsMissing() && r.outer != nil && r.outer.hides(key)
+	isHidden := v.isMissing() && r.outer != nil && r.outer.hides(key)
 	if outer != nil {
 		v = outer.take(key)
 	} else if isHidden {

@@ -8,44 +8,44 @@ import (
 	"go.opentelemetry.io/otel/baggage"
 )
 
-// A Value is what a lookup finds under a context key.
-type Value struct {
-	Data  any // nil unless the state is present
-	Kind  Kind
-	State State
+// A ctxValue is what a lookup finds under a context key.
+type ctxValue struct {
+	data  any // nil unless the state is valuePresent
+	kind  Kind
+	state valueState
 }
 
-// A State says whether a lookup gets the value that the request has had.
-type State uint8
+// A valueState says whether a lookup gets the value that the request has had.
+type valueState uint8
 
 // The states.
 const (
-	Present  State = iota // the data is that value, which may be nil
-	Lost                  // the request has ended without leaving a copy, so its kind is unknown too
-	Withheld              // the request has had a value, but this load gets no request's values
+	valuePresent  valueState = iota // the data is that value, which may be nil
+	valueLost                       // the request has ended without leaving a copy, so its kind is unknown too
+	valueWithheld                   // the request has had a value, but this load gets no request's values
 )
 
-// IsMissing reports whether a loader gets nil in place of a value that a reader may have had.
-func (v Value) IsMissing() bool { return v.State != Present }
+// isMissing reports whether a loader gets nil in place of a value that a reader may have had.
+func (v ctxValue) isMissing() bool { return v.state != valuePresent }
 
-// Withhold returns what a load without a request's values finds in place of v.
-func (v Value) Withhold() Value {
-	if v.Kind == Incidental {
-		return Value{State: v.State}
+// withhold returns what a load without a request's values finds in place of v.
+func (v ctxValue) withhold() ctxValue {
+	if v.kind == Incidental {
+		return ctxValue{state: v.state}
 	}
-	return Value{Kind: min(v.Kind, Plain), State: Withheld}
+	return ctxValue{kind: min(v.kind, Plain), state: valueWithheld}
 }
 
-// Graver returns the one of two values without data whose lookup matters more.
-func Graver(a, b Value) Value {
-	if a.State < b.State || a.State == b.State && a.Kind < b.Kind {
+// graver returns the one of two values without data whose lookup matters more.
+func graver(a, b ctxValue) ctxValue {
+	if a.state < b.state || a.state == b.state && a.kind < b.kind {
 		return b
 	}
 	return a
 }
 
-// IsComparable reports whether data is not nil, and == would not panic on it.
-func IsComparable(data any) bool {
+// isComparable reports whether data is not nil, and == would not panic on it.
+func isComparable(data any) bool {
 	t := reflect.TypeOf(data)
 	if t == nil || !t.Comparable() {
 		return false
@@ -54,29 +54,29 @@ func IsComparable(data any) bool {
 	return !mayHoldInterfaces || reflect.ValueOf(data).Comparable() // Value.Comparable allocates, so it comes last
 }
 
-// An Entry is a copy of a context value.
-type Entry struct {
-	Key   any
-	Value Value
-	text  string // a clone of the string in value; Get swaps it in at the first use
+// A ctxEntry is a copy of a context value.
+type ctxEntry struct {
+	key   any
+	value ctxValue
+	text  string // a clone of the string in value; get swaps it in at the first use
 }
 
-// CopyAll copies the values of standard contexts, and returns the first other layer. All strings share one allocation.
-func CopyAll(ctx context.Context) (entries []Entry, rest context.Context) {
+// copyAll copies the values of standard contexts, and returns the first other layer. All strings share one allocation.
+func copyAll(ctx context.Context) (entries []ctxEntry, rest context.Context) {
 	count, size := 0, 0
-	Walk(ctx, func(_, data any) {
+	walkContext(ctx, func(_, data any) {
 		count++
 		size += len(textOf(data))
 	})
 	var texts strings.Builder
 	texts.Grow(size)
-	entries = make([]Entry, 0, count)
-	rest = Walk(ctx, func(key, data any) {
+	entries = make([]ctxEntry, 0, count)
+	rest = walkContext(ctx, func(key, data any) {
 		start := texts.Len()
 		if n, _ := texts.WriteString(textOf(data)); n > 0 {
-			entries = append(entries, Entry{key, Value{Data: data, Kind: KindOf(data)}, texts.String()[start:]})
+			entries = append(entries, ctxEntry{key, ctxValue{data: data, kind: KindOf(data)}, texts.String()[start:]})
 		} else {
-			entries = append(entries, Entry{Key: key, Value: CopyOf(data)})
+			entries = append(entries, ctxEntry{key: key, value: copyOf(data)})
 		}
 	})
 	return entries, rest
@@ -90,24 +90,24 @@ func textOf(data any) string {
 	return ""
 }
 
-// Get returns the value with its own string.
-func (e *Entry) Get() Value {
+// get returns the value with its own string.
+func (e *ctxEntry) get() ctxValue {
 	if e.text != "" {
-		e.Value.Data = reflect.ValueOf(e.text).Convert(reflect.TypeOf(e.Value.Data)).Interface()
+		e.value.data = reflect.ValueOf(e.text).Convert(reflect.TypeOf(e.value.data)).Interface()
 		e.text = ""
 	}
-	return e.Value
+	return e.value
 }
 
-// CopyOf classifies a context value, and clones its strings, whose memory a web framework may reuse.
-func CopyOf(data any) Value {
-	v := Value{Data: data, Kind: KindOf(data)}
-	if v.Kind != Plain {
+// copyOf classifies a context value, and clones its strings, whose memory a web framework may reuse.
+func copyOf(data any) ctxValue {
+	v := ctxValue{data: data, kind: KindOf(data)}
+	if v.kind != Plain {
 		return v
 	}
 	switch original := reflect.ValueOf(data); original.Kind() {
 	case reflect.String, reflect.Struct, reflect.Array, reflect.Slice:
-		v.Data = cloned(original).Interface()
+		v.data = cloned(original).Interface()
 	default:
 	}
 	return v

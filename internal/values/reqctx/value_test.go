@@ -19,7 +19,7 @@ func TestASliceIsCopiedWithoutKnownBaggage(t *testing.T) {
 	known := baggageMembers
 	defer func() { baggageMembers = known }()
 	baggageMembers = nil
-	if got := CopyOf([]int{1}).Data; !reflect.DeepEqual(got, []int{1}) {
+	if got := copyOf([]int{1}).data; !reflect.DeepEqual(got, []int{1}) {
 		t.Errorf("the copy is %v, want [1]", got)
 	}
 }

@@ -1,5 +1,3 @@
-// Package probe makes Redis send an invalidation without leaving a key behind. A node that receives the invalidation
-// knows that its tracking connection works.
 package lua
 
 import (
@@ -9,10 +7,10 @@ import (
 // Send sends commands in one round trip on one connection, and returns an error or nil for each.
 type Send func(commands ...[]string) []error
 
-// Write sets and deletes a key in one atomic step, so no other client can see the key. It returns why the key was not
-// set.
+// WriteProbe sets and deletes a key in one atomic step, so no other client can see the key. A node that receives the
+// invalidation knows that its tracking connection works. WriteProbe returns why the key was not set.
 //
-// Write uses a script, or else a transaction. If the ACL or a proxy refuses both, or refuses DEL, Write sets the key
+// It uses a script, or else a transaction. If the ACL or a proxy refuses both, or refuses DEL, it sets the key
 // anyway, with a TTL of one millisecond. Verifying tracking matters more than hiding the key.
 func WriteProbe(key string, send Send) error {
 	if err := send([]string{"EVAL", Probe, "1", key})[0]; !commandRefused(err) {

@@ -28,7 +28,7 @@ var multiKeyWrites = []string{
 }
 
 // A drop-in client evicts the keys of a write, and no key that only equals one of its values or members. This test
-// compares package cmdinfo with the key specifications of every command that the server has.
+// compares dropin.DescribeCommand with the key specifications of every command that the server has.
 func TestFactCommandKeys(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
