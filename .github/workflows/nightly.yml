@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [library, services, fleets, searches, repeats, drills, loads, toolchains, installation]
+        part: [library, services, fleets, chaos, searches, repeats, drills, loads, toolchains, installation]
     steps:
       - uses: actions/checkout@v5
         with:
