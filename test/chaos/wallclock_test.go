@@ -3,6 +3,7 @@ package main
 import (
 	"go/ast"
 	"go/types"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,9 +15,7 @@ import (
 // No guarantee rests on these uses of the wall clock, by package and file.
 var inWallTime = map[string]string{
 	"rueidisclient/message.go": "UnixMilli", // rueidis's interfaces report expiry in wall time
-	"rueidisclient/store.go":   "UnixMilli",
-	"node/bypass.go":           "UnixNano", // of two bypass settings from two nodes, the later one holds
-	"valuecodec/compare.go":    "Equal",    // times in users' values
+	"node/bypass.go":           "UnixNano",  // of two bypass settings from two nodes, the later one holds
 	"valuecodec/foreign.go":    "UnmarshalJSON Parse Format",
 	"valuecodec/offsets.go":    "Zone Unix UTC AppendFormat",
 	"valuecodec/shifts.go":     "Zone FixedZone Date Format",
@@ -53,12 +52,13 @@ func TestOnlyMonotonicTime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	uses := 0
+	uses, unseen := 0, maps.Clone(inWallTime)
 	for _, p := range loaded {
 		for _, err := range p.Errors {
 			t.Fatal(err)
 		}
 		for _, file := range p.Syntax {
+			delete(unseen, p.Name+"/"+filepath.Base(p.Fset.Position(file.Pos()).Filename))
 			ast.Inspect(file, func(node ast.Node) bool {
 				name, ok := node.(*ast.Ident)
 				if !ok {
@@ -80,6 +80,9 @@ func TestOnlyMonotonicTime(t *testing.T) {
 				return true
 			})
 		}
+	}
+	for file := range unseen {
+		t.Errorf("inWallTime names %s, which does not exist", file)
 	}
 	if uses == 0 {
 		t.Error("no use of time was found")

@@ -3,6 +3,7 @@
 package codesize
 
 import (
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -12,9 +13,14 @@ import (
 
 const module = "github.com/go-nearcache/nearcache"
 
+var machineryFolders = []string{
+	"tracking", "internal/redis", "internal/wire", "internal/cache/node", "internal/cache/refresh",
+	"internal/reads/inflight", "internal/reads/loadcall", "internal/reads/predict", "internal/reads/deps",
+}
+
 var (
 	// machinery matches the symbols that no package of a user needs to compile.
-	machinery = regexp.MustCompile(`ristretto|nearcache/(tracking|internal/(redis|wire|reads/(inflight|loadcall|predict|deps)|cache/(node|refresh)))`)
+	machinery = regexp.MustCompile(`ristretto|nearcache/(` + strings.Join(machineryFolders, "|") + `)`)
 
 	// setUp matches the symbols that only a package needs which opens a client or makes a cache. HashTrieMap is sync.Map.
 	setUp = regexp.MustCompile(`HashTrieMap|nearcache/(localcache\.\(|broadcast|telemetry)`)
@@ -22,6 +28,15 @@ var (
 
 const reachRemedy = `A public type reaches it through a field, a method's signature or an inlined function.
 Put that behind the type's interface (see Core in internal/cache/typed/core.go), or turn the method into a function.`
+
+// The pattern of a folder that has moved would match nothing, and so forbid nothing.
+func TestMachineryExists(t *testing.T) {
+	for _, folder := range machineryFolders {
+		if _, err := os.Stat("../../" + folder); err != nil {
+			t.Error(err)
+		}
+	}
+}
 
 func TestUsersCompileNoInternalTypes(t *testing.T) {
 	dependOnSources(t)

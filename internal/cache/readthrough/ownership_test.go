@@ -28,8 +28,52 @@ var driverOnly = []string{
 	"inflight.Table.Publish", "inflight.Table.PublishAsOf", "inflight.Loads.Claim", "inflight.Loads.Release",
 }
 
-// Only a type's own package may assign its fields. A miss.Plan is the exception: only its reader may.
-var ownedTypes = []string{"flight.Flight", "flight.Driver", "fetch.Fetch", "inflight.Flight", "store.Attempt", "miss.Status"}
+// writers has the packages or files that may assign the fields of each type.
+var writers = map[string][]string{
+	"flight.Flight":   {"flight"},
+	"flight.Driver":   {"flight"},
+	"fetch.Fetch":     {"fetch"},
+	"inflight.Flight": {"fetch"}, // a Fetch embeds it
+	"store.Attempt":   {"store"},
+	"miss.Status":     {"miss/status.go"},
+	"miss.Plan":       {"readthrough", "miss/plan.go"}, // its reader
+}
+
+// A rule about a name that does not exist would always hold.
+func TestOwnershipRulesNameWhatExists(t *testing.T) {
+	t.Parallel()
+	packages, imports, _ := listPackages(t)
+	known := make(map[string]bool)
+	for path, names := range packages {
+		known[filepath.Base(path)] = true
+		for _, name := range names {
+			known[filepath.Base(path)+"/"+filepath.Base(name)] = true
+		}
+	}
+	driver, err := imports.Import(pipelinePath + "/flight")
+	testutil.Check(t, err)
+	for _, imported := range append(driver.Imports(), driver) {
+		p, err := imports.Import(imported.Path()) // completes its scope
+		testutil.Check(t, err)
+		for _, name := range p.Scope().Names() {
+			if named, ok := p.Scope().Lookup(name).Type().(*types.Named); ok && named.Obj().Name() == name {
+				known[p.Name()+"."+name] = true
+				for method := range named.Methods() {
+					known[p.Name()+"."+name+"."+method.Name()] = true
+				}
+			}
+		}
+	}
+	names := slices.Clone(driverOnly)
+	for owner, places := range writers {
+		names = append(append(names, owner), places...)
+	}
+	for _, name := range names {
+		if !known[name] {
+			t.Errorf("a rule names %s, which does not exist", name)
+		}
+	}
+}
 
 // The compiler keeps a stage from calling its driver. It cannot keep a package from assigning an exported field.
 func TestEachFieldOfAFlightHasOneWriter(t *testing.T) {
@@ -42,11 +86,9 @@ func TestEachFieldOfAFlightHasOneWriter(t *testing.T) {
 		assigned := func(target ast.Expr) {
 			for selector, ok := target.(*ast.SelectorExpr); ok; selector, ok = selector.X.(*ast.SelectorExpr) {
 				owner := ownerOf(info.Selections[selector])
-				home, _, _ := strings.Cut(owner, ".")
-				if owner == "inflight.Flight" {
-					home = "fetch" // a Fetch embeds it
-				}
-				if slices.Contains(ownedTypes, owner) && home != user || owner == "miss.Plan" && path != pipelinePath && user != "miss" {
+				file := user + "/" + filepath.Base(files.Position(target.Pos()).Filename)
+				places, owned := writers[owner]
+				if owned && !slices.Contains(places, user) && !slices.Contains(places, file) {
 					t.Errorf("%s assigns a field of %s", files.Position(target.Pos()), owner)
 				}
 				if _, indirect := info.TypeOf(selector.X).(*types.Pointer); indirect || info.Selections[selector].Indirect() {
