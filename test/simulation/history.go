@@ -331,10 +331,20 @@ func (h *history) loadOf(r *read) *load {
 }
 
 // lagged reports whether the answer of a read may come from a load that missed a commit. Only checkDiscarded judges those.
-func (h *history) lagged(r *read) bool {
-	return h.config.SourceLag > 0 && slices.ContainsFunc(h.items[r.item].loads, func(l *load) bool {
-		return l.behind[r.item] != nil && (l == h.loadOf(r) || !r.found && !l.rows[r.item].exists && l.began.before(r.ended))
-	})
+func (h *history) lagged(r *read) bool { return h.hiddenFrom(r) != nil }
+
+// hiddenFrom returns that commit, or nil.
+func (h *history) hiddenFrom(r *read) *write {
+	if h.config.SourceLag == 0 {
+		return nil
+	}
+	for _, l := range h.items[r.item].loads {
+		mayAnswer := l == h.loadOf(r) || !r.found && !l.rows[r.item].exists && l.began.before(r.ended)
+		if mayAnswer && l.behind[r.item] != nil {
+			return l.behind[r.item]
+		}
+	}
+	return nil
 }
 
 func (h *history) touches(i item) []*call {

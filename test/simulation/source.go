@@ -143,6 +143,11 @@ func (w *world) readInput(ctx context.Context, l *load, key int) error {
 	case w.nested && l.cache == 1:
 		if input = w.read(ctx, l.inputCall(0, key))[0]; input.err == nil {
 			l.rows[item{l.cache, key}] = row{input.value.Version, input.found}
+			w.record(func(moment) {
+				if commit := w.h.hiddenFrom(input); commit != nil { // a copy of an excused row is as old
+					lists.Put(&l.behind, item{l.cache, key}, commit)
+				}
+			})
 		}
 	case w.recursive && key < hotKeys:
 		distance := hotKeys
