@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 )
@@ -26,10 +27,23 @@ func checkOnlyLooks(h *history, c *call) string {
 		return "it has started a detached refresh"
 	case slices.ContainsFunc(h.computations, func(m *computation) bool { return m.caller == c }):
 		return "it has started a computation"
-	case c.ended.before(h.end) && c.took() > h.margin() && h.calm(c.began.at, c.ended.at):
+	case c.ended.before(h.end) && c.took() > h.margin()+h.turnsOf(c) && h.calm(c.began.at, c.ended.at):
 		return fmt.Sprintf("it took %v", c.took())
 	}
 	return ""
+}
+
+// turnsOf returns how long a handler's read may wait for its fences on a busy topic. In virtual time it begins in the
+// instant of its message, so a tagged read fences for the tags, and again for the item.
+func (h *history) turnsOf(c *call) time.Duration {
+	const turn = 15 * ms
+	switch {
+	case c.bound != inHandler:
+		return 0
+	case h.tagged:
+		return 2 * turn
+	}
+	return turn
 }
 
 // onlyExplains reports whether a load carries no caller, and only a call or one like it can have started that load.
