@@ -49,16 +49,16 @@ type WriteOrder struct {
 // A group is the writes of one key and kind that were listed between two waits. They share one channel, so a call's
 // cost does not grow with the number of writes that it waits for.
 type group struct {
-	first      MarkWrite
+	first      Mark
 	unfinished int
 	ended      chan struct{} // nil until a call waits; closed when this group and the earlier ones have ended
 }
 
 // A Mark is a position in the order in which writes are listed.
-type MarkWrite uint64
+type Mark uint64
 
 // Now returns the Mark of the latest listed write.
-func (t *WriteOrder) Now() MarkWrite { return MarkWrite(t.begun.Load()) }
+func (t *WriteOrder) Now() Mark { return Mark(t.begun.Load()) }
 
 // IsEmpty reports whether no write is listed. It costs one atomic load.
 func (t *WriteOrder) IsEmpty() bool { return t.listed.Load() == 0 }
@@ -79,7 +79,7 @@ func (t *WriteOrder) BeginAfter(kind, after WriteKind, keys []string) (earlier W
 
 func (t *WriteOrder) begin(kind WriteKind, keys []string) (end func()) {
 	t.listed.Add(1)
-	mark := MarkWrite(t.begun.Add(1))
+	mark := Mark(t.begun.Add(1))
 	joined := lists.Map(keys, func(key string) *group {
 		groups := t.groups[kind][key]
 		if len(groups) == 0 || groups[len(groups)-1].ended != nil {
@@ -148,7 +148,7 @@ func (t *WriteOrder) of(keys []string, kinds ...WriteKind) Writes {
 }
 
 // Had reports whether a key still has a write of some kinds that was listed at a Mark already.
-func (t *WriteOrder) Had(key string, at MarkWrite, kinds ...WriteKind) bool {
+func (t *WriteOrder) Had(key string, at Mark, kinds ...WriteKind) bool {
 	if t.IsEmpty() {
 		return false
 	}
