@@ -2,10 +2,14 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strconv"
+	"syscall"
+	"time"
 
+	"github.com/go-nearcache/nearcache/internal/base/background"
 	"github.com/go-nearcache/nearcache/internal/testenv/forward"
 	"github.com/go-nearcache/nearcache/internal/testenv/ports"
 )
@@ -78,15 +82,28 @@ func (w *wire) refuse(ctx context.Context) error {
 	return nil
 }
 
-func (w *wire) accept(context.Context) error {
+func (w *wire) accept(ctx context.Context) error {
 	defer w.release()
-	listener, err := net.Listen("tcp", w.address)
+	listener, err := listenAgain(ctx, w.address)
 	if err != nil {
 		return fmt.Errorf("chaos: wire %s: %w", w.name, err)
 	}
 	dial := func(string) (net.Conn, error) { return net.Dial("tcp", w.upstream()) }
 	w.forwarder, err = forward.Options{Listener: listener, Dial: dial}.New(w.name)
 	return err
+}
+
+// listenAgain waits up to a second for a port that has just been closed. A process that is being started holds a copy
+// of the old listener until its exec has ended.
+func listenAgain(ctx context.Context, address string) (net.Listener, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	for {
+		listener, err := net.Listen("tcp", address)
+		if !errors.Is(err, syscall.EADDRINUSE) || background.Pause(ctx, time.Millisecond) != nil {
+			return listener, err
+		}
+	}
 }
 
 // renew ends all connections. New ones lead where the name leads now.
