@@ -196,10 +196,8 @@ func (t *memoryTransport) Listen(ctx context.Context, topic string, receiver Rec
 		if back == nil {
 			return listener, err
 		}
-		select {
-		case <-back:
-		case <-ctx.Done():
-			return nil, background.Cause(ctx)
+		if err := background.Wait(ctx, back); err != nil {
+			return nil, err
 		}
 	}
 }

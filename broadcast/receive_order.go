@@ -1,6 +1,10 @@
 package broadcast
 
-import "time"
+import (
+	"time"
+
+	"github.com/go-nearcache/nearcache/internal/base/lists"
+)
 
 // holdBack keeps a message until its predecessors arrive, or Options.ReorderWindow has passed.
 func (r *receiver) holdBack(from *originState, m Message, now time.Time) {
@@ -138,10 +142,7 @@ func (s *sequence) hold(m Message, now time.Time) bool {
 	if _, again := s.held[m.Seq]; again {
 		return false
 	}
-	if s.held == nil {
-		s.held = make(map[uint64]heldMessage)
-	}
-	s.held[m.Seq] = heldMessage{message: m, arrived: now}
+	lists.Put(&s.held, m.Seq, heldMessage{message: m, arrived: now})
 	return true
 }
 

@@ -28,6 +28,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -431,12 +432,7 @@ func (s *suite) flowing(within time.Duration, further int, from []node, recorder
 			for ; starts[i] < len(events); starts[i]++ {
 				counts[events[starts[i]].message.Origin]++
 			}
-			for _, n := range from {
-				if counts[n.Origin()] < further {
-					return false
-				}
-			}
-			return true
+			return !slices.ContainsFunc(from, func(n node) bool { return counts[n.Origin()] < further })
 		})
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/go-nearcache/nearcache/broadcast"
 	"github.com/go-nearcache/nearcache/broadcast/internal/wire"
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 // sender is the receive state for another member's frames. It restores their order, and tracks the missing sequence
@@ -89,10 +90,7 @@ func (t *Transport) takeLocked(s *sender, f frame, encoded []byte, now time.Time
 		s.next++
 		t.progressLocked(s, now)
 	case len(s.held) < maxHeld && s.size+len(f.data) <= maxHeldBytes:
-		if s.held == nil {
-			s.held = make(map[uint64]frame)
-		}
-		s.held[f.number] = f
+		lists.Put(&s.held, f.number, f)
 		s.size += len(f.data)
 		t.missLocked(s, "", now, reorderDelay)
 	default:

@@ -51,7 +51,7 @@ type Transport struct {
 	running  sync.WaitGroup
 	live     chan struct{}      // closed when this node has joined, or has started alone
 	news     background.Signal  // wakes the goroutine of maintain, because work may be due
-	found    chan struct{}      // wakes the initial join when a member appears or answers
+	found    background.Signal  // wakes the initial join when a member appears or answers
 	wants    chan repairRequest // the queue of other members' retransmission requests
 	streams  chan struct{}      // a semaphore that limits concurrent TCP sends
 	meetings chan struct{}      // a semaphore for the TCP sends that first exchange member lists
@@ -156,7 +156,8 @@ func newTransport(options Options) *Transport {
 	return &Transport{
 		options: options,
 		name:    options.Name + "-" + hex.EncodeToString(suffix[:]),
-		live:    make(chan struct{}), news: make(chan struct{}, 1), found: make(chan struct{}, 1), gone: make(chan struct{}),
+		live:    make(chan struct{}), gone: make(chan struct{}),
+		news: background.NewSignal(), found: background.NewSignal(),
 		wants:   make(chan repairRequest, maxWants),
 		streams: make(chan struct{}, maxStreams), meetings: make(chan struct{}, maxMeetings),
 		listeners: make(map[string]*listener), senders: make(map[string]*sender),

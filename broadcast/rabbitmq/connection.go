@@ -204,10 +204,8 @@ func (c *connector) get(ctx context.Context) (*connection, error) {
 	}
 	attempt := c.attempt
 	c.mu.Unlock()
-	select {
-	case <-attempt:
-	case <-ctx.Done():
-		return nil, background.Cause(ctx)
+	if err := background.Wait(ctx, attempt); err != nil {
+		return nil, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -92,10 +92,7 @@ func (c *Cache) fromOneMoment(candidates []candidate) bool {
 // Each fill adds a PTTL, and the MGET hits only if L1 holds every key. So it fills all the keys that L1 lacks, or none.
 func (c *Cache) BeginMany(each, keys []string, ttl time.Duration) []*Miss {
 	c.counts.misses.Add(uint64(len(keys)))
-	misses := make([]*Miss, len(keys))
-	for i, key := range keys {
-		misses[i] = c.newMiss(each, 1, key, ttl, true)
-	}
+	misses := lists.Map(keys, func(key string) *Miss { return c.newMiss(each, 1, key, ttl, true) })
 	lacking := lists.Filter(misses, func(m *Miss) bool { return !c.holds(m) })
 	unwanted := func(m *Miss) bool { return !c.admission.wants(m.hash, m.command) }
 	mayFill := !slices.ContainsFunc(lacking, unwanted) && c.hasAllowanceFor(len(lacking))
