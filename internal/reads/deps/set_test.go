@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/go-nearcache/nearcache/internal/redis/coherence"
 	"github.com/go-nearcache/nearcache/internal/redis/servers"
 	"github.com/go-nearcache/nearcache/localcache"
 )
@@ -61,6 +62,7 @@ func TestEachServerHasItsOwnWatermarkAndEpoch(t *testing.T) {
 	s := new(Index).NewSet(nil)
 	serverAt := func(asOf localcache.Instant, primary *servers.Server) *servers.Server {
 		server := &servers.Server{Shard: local.NewShard(), Primary: primary}
+		server.Guard = coherence.New(coherence.Config{Shard: server.Shard})
 		server.Shard.Renew(asOf)
 		return server
 	}

@@ -37,7 +37,7 @@ func TestKeeperFallsBackToThePrimary(t *testing.T) {
 				s := unreachablePrimary(t, func() { dials = append(dials, time.Since(lost)) })
 				s.replicas.set(make([]tracking.Node, test.replicas))
 				r := &replicaState{primary: s}
-				s.Guard.Attach(replicaSource{r})
+				s.Guard.Reserve(replicaSource{r})
 				s.Guard.Drop(replicaSource{r}, errDropped)
 				defer time.AfterFunc(test.distrust, func() { r.yieldToPrimary(errDropped) }).Stop()
 				synctest.Wait()
