@@ -41,8 +41,8 @@ func TestNothingFollowsLostWhenAPushIsBeingHandled(t *testing.T) {
 				<-within
 				lose(f, tracker)
 				<-l.down
-				if tracker.Status().Live {
-					t.Error("the status says live")
+				if status := tracker.Status(); status.Live || !errors.Is(status.LastError, l.err) {
+					t.Errorf("the status is %+v after the loss %q", status, l.err)
 				}
 				for range 100 { // the caller of a failed fence goes on to read, so the fence must wait for Lost
 					ctx, cancel := context.WithCancel(t.Context())
