@@ -1,5 +1,5 @@
 // Package reply interprets what a Redis server says: the class of an error reply, and the replies of ROLE, HELLO and
-// INFO. No other package matches the text of a reply.
+// INFO. No other package matches the text of an error reply.
 package reply
 
 import (
