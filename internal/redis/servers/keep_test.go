@@ -24,17 +24,20 @@ func TestKeeperFallsBackToThePrimary(t *testing.T) {
 	const never = time.Hour
 	for name, test := range map[string]struct {
 		replicas        int
+		degrade         bool
 		distrust, first time.Duration
 	}{
-		"the only replica is lost":    {1, never, 0},
-		"no other replica takes over": {2, never, fallbackDelay},
-		"a doubt skips the wait":      {2, 0, 0},
-		"a doubt ends the wait":       {2, fallbackDelay / 2, fallbackDelay / 2},
+		"the only replica is lost":    {1, false, never, 0},
+		"no other replica takes over": {2, false, never, fallbackDelay},
+		"a doubt skips the wait":      {2, false, 0, 0},
+		"a doubt ends the wait":       {2, false, fallbackDelay / 2, fallbackDelay / 2},
+		"Degrade skips the wait":      {2, true, never, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				lost, dials := time.Now(), []time.Duration{}
 				s := unreachablePrimary(t, func() { dials = append(dials, time.Since(lost)) })
+				s.pool.Degrade = test.degrade
 				s.replicas.set(make([]tracking.Node, test.replicas))
 				r := &replicaState{primary: s}
 				s.Guard.Reserve(replicaSource{r})
