@@ -18,7 +18,7 @@ const MaxPushKeys = 1 << 17
 type Handler interface {
 	// Live reports that the connection is live: every write acknowledged from now on causes Invalidate or Flush. The
 	// handler must not cache anything that was read before Live returned, because an earlier write may have no push.
-	// asOf is an instant just before the call, and is the watermark until the first Confirm.
+	// asOf is when the handshake began to check the server's role, and is the watermark until the first Confirm.
 	Live(asOf time.Time)
 
 	// Invalidate reports that a key changed in some database. It runs on the goroutine that reads the connection. The

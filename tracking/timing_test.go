@@ -40,9 +40,10 @@ func TestAsOfIsWhenTheQuestionBeforeWasSent(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		f, r := newFakeServer(t), newRecorder(t)
 		f.answer = latency(10 * millisecond)
+		handshake := time.Now()
 		tracker := open(t, timed(f, r))
 		live := time.Now()
-		if got := r.all(); len(got) != 1 || !got[0].asOf.Equal(live) {
+		if got := r.all(); len(got) != 1 || !got[0].asOf.Equal(handshake) || !got[0].at.Equal(live) {
 			t.Fatalf("calls %v", got)
 		}
 		time.Sleep(10*100*millisecond + 50*millisecond)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -110,6 +111,37 @@ func TestReadsFollowTheName(t *testing.T) {
 		m.old.Do(t, "SET", Prefix+"k", value)
 		Want(t, m.cache, "k", value, nearcache.Fresh())
 		Want(t, m.cache, "k", value, nearcache.BypassL1)
+	}
+}
+
+// The handshake finds a primary, and its replies arrive after a demotion. A read that needs a later instant must check
+// the role itself.
+func TestSlowHandshakeDoesNotConfirmADemotedServer(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Config{})
+	proxy := StartProxy(t, server)
+	options := OptionsAt(proxy.Addr())
+	options.MaxStaleness = Endless // so that no heartbeat finds the demotion
+	OneConnection(&options)
+	client := Open(t, options)
+	cache := StringCache(t, client, nil)
+	server.Do(t, "SET", Prefix+"k", "old")
+
+	checked := regexp.MustCompile(`flags=\w*t.* cmd=(role|info)`)
+	hasCheckedRole := func() bool { return checked.MatchString(Text(t, server, "CLIENT", "LIST")) }
+	proxy.RefuseLinks(true)
+	AwaitDown(t, client)
+	Eventually(t, "the first tracking connection is gone", func() bool { return !hasCheckedRole() })
+	proxy.Hold(LinkReplies)
+	proxy.RefuseLinks(false)
+	Eventually(t, "the next handshake has checked the role", hasCheckedRole)
+	Demote(t, server)
+	demoted := time.Now()
+	proxy.Release(LinkReplies)
+	Eventually(t, "the connection is live", func() bool { return client.Health().Link.Live })
+
+	if value, err := cache.Get(t.Context(), "k", nearcache.MaxStaleness(time.Since(demoted))); err == nil {
+		t.Errorf("a server that was demoted before the read's bound has answered with %q", value)
 	}
 }
 
