@@ -15,7 +15,8 @@ import (
 
 // The figures are those of docs/design/edge-cases.md#sizes.
 func TestQueueAtItsLimit(t *testing.T) {
-	const limit, bytesPerKey = 500_000, 150
+	const limit, memoryLimit, namesLimit = 500_000, 150_000_000, 64 << 20
+	const bytesPerKey = (memoryLimit - namesLimit) / limit
 	liveHeap := func() int64 {
 		runtime.GC()
 		var stats runtime.MemStats
