@@ -13,6 +13,9 @@ func (r race) onBus() []step {
 	if fault.do == lagBus {
 		fault.lasts = 3000 * ms
 	}
+	if fault.do == refuseMessages {
+		return r.refusedFrames(fault)
+	}
 	write := r.writeOn(r.node + 1)
 	write.after = draw(r.t, 20*ms, 250*ms, 600*ms)
 	// A read during a cut would replace the entry, so most begin after it.
@@ -22,6 +25,20 @@ func (r race) onBus() []step {
 	}
 	reads := step{after: first, do: getItem, level: draw(r.t, r.levels...), bound: draw(r.t, "", fresh, bounded, afterFence), repeat: 3, every: 210 * ms}
 	return slices.Concat(r.state(), []step{fault, write, r.aim(reads, r.node)})
+}
+
+// refusedFrames generates a race in which the broker answers fences, but refuses another node's announcement. The reader
+// learns of that only from a frame of its own, so it writes another key.
+func (r race) refusedFrames(fault step) []step {
+	fault.lasts = 3000 * ms
+	own, write := r.writeOn(r.node), r.writeOn(r.node+1)
+	own.after, write.after = 20*ms, 20*ms
+	own.key, own.keys = (r.target.key+1)%hotKeys, 0
+	reads := step{
+		after: draw(r.t, 60*ms, 410*ms, 1100*ms),
+		do:    getItem, level: draw(r.t, r.levels...), bound: draw(r.t, "", fresh, bounded, afterFence), repeat: 3, every: 210 * ms,
+	}
+	return slices.Concat(r.state(), []step{fault, own, write, r.aim(reads, r.node)})
 }
 
 // mergedGaps generates a race in which a node loses the announcements of two writers. Their next messages reveal both
