@@ -11,6 +11,8 @@ import (
 	"unsafe"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearcache/nearcache/internal/base/lists"
 )
 
 // This file holds what the package knows about go-redis beyond its public API. selftest.go checks it at start-up.
@@ -163,14 +165,7 @@ func hasMethod(functions []string, methods ...string) bool {
 }
 
 func hasReceiver(functions []string, receivers ...string) bool {
-	for _, function := range functions {
-		for _, receiver := range receivers {
-			if strings.HasPrefix(function, receiver) {
-				return true
-			}
-		}
-	}
-	return false
+	return slices.ContainsFunc(functions, func(function string) bool { return lists.UnderOneOf(function, receivers) })
 }
 
 func functionName(function any) string {
