@@ -2,6 +2,7 @@ package primary_test
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"testing"
 	"time"
@@ -40,6 +41,38 @@ func TestNodeThatCannotAskRedisReadsThePrimary(t *testing.T) {
 		writer, reader := f.pair(tracking, f.config())
 		f.write(writer, "new")
 		Want(f, reader, key, "new", nearcache.BypassRedis)
+	})
+}
+
+// The node's own write falls between the fetch and the load, and its tombstone does not reach Redis. The node's next
+// read may share that load.
+func TestPendingDeletionSendsALoadToThePrimary(t *testing.T) {
+	t.Parallel()
+	run(t, "Invalidate", func(f *fleet) {
+		proxy := StartProxy(f, f.server)
+		options := OptionsFor(proxy)
+		options.Redis.DisableAutoPipelining = true // so that the tombstone fails without the lease
+		items := NewCache(f, Open(f.T, options), f.config())
+		write := sync.OnceFunc(func() {
+			f.commit(key, "new")
+			ctx, cancel := context.WithTimeout(f.Context(), 10*ms)
+			defer cancel()
+			if err := items.Invalidate(ctx, key); !errors.Is(err, nearcache.ErrPending) {
+				f.Errorf("Invalidate returned %v, want ErrPending", err)
+			}
+		})
+		defer proxy.SetIntercept(nil)
+		proxy.SetIntercept(func(command []string) ([]string, bool) {
+			switch request := (Request{Args: command}); {
+			case request.Is("SET", Prefix+key): // the lease
+				write()
+			case request.Is("SET"): // the tombstone
+				return nil, false
+			}
+			return command, true
+		})
+		Want(f, items, key, "new")
+		f.wantQueries(1, 0)
 	})
 }
 
