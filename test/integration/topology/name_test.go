@@ -140,8 +140,9 @@ func TestSlowHandshakeDoesNotConfirmADemotedServer(t *testing.T) {
 	proxy.Release(LinkReplies)
 	Eventually(t, "the connection is live", func() bool { return client.Health().Link.Live })
 
-	if value, err := cache.Get(t.Context(), "k", nearcache.MaxStaleness(time.Since(demoted))); err == nil {
-		t.Errorf("a server that was demoted before the read's bound has answered with %q", value)
+	value, err := cache.Get(t.Context(), "k", nearcache.MaxStaleness(time.Since(demoted)))
+	if !errors.Is(err, conn.ErrNotPrimary) {
+		t.Errorf("the read of a demoted server returned %q, %v; want ErrNotPrimary", value, err)
 	}
 }
 
