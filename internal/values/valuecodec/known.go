@@ -11,7 +11,8 @@ import (
 // is only two functions. It cannot gain a field, because programs write literals without field names, and replace
 // single functions. So the library registers the functions that it makes, and New recognizes them by their identity.
 
-// An Unwrap returns the JSON in the output of a codec, for example by decompressing it.
+// An Unwrap returns the JSON in the output of a codec, for example by decompressing it. The codec's Decode must
+// also accept that JSON.
 type Unwrap func(encoded []byte) ([]byte, error)
 
 // PlainJSON is the Unwrap of a codec whose output is JSON.

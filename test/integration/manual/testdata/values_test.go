@@ -36,7 +36,7 @@ func TestProtobufReachesAnotherNode(t *testing.T) {
 	var rows source[*Invoice]
 	node := func() *nearcache.Cache[*Invoice] {
 		config := invoiceConfig
-		config.Load, config.Clone = rows.load, proto.CloneOf
+		config.Load = rows.load
 		return must(nearcache.New(redis.NewClient(t, nearcache.Options{Prefixes: []string{"invoice:"}}), config))
 	}
 	first, second := node(), node()
