@@ -71,6 +71,7 @@ var guarantees = []guarantee{
 	{name: "LocalTTL limits L1", class: wrongAnswer, ofRead: checkLocalTTL},
 	{name: "FailReads fails reads", class: wrongAnswer, ofRead: checkFailReads},
 	{name: "nothing is served past the bound", class: wrongAnswer, readers: cacheReader | mirrorReader, ofRead: checkUnconfirmed},
+	{name: "readers get their own values", class: wrongAnswer, ofRead: checkOwnValue},
 	{name: "readers get clones", class: wrongAnswer, ofRead: checkClone},
 
 	// check_cost.go

@@ -132,6 +132,13 @@ func checkUnconfirmed(h *history, r *read) string {
 	return ""
 }
 
+func checkOwnValue(_ *history, r *read) string {
+	if r.found && r.value.wasRead {
+		return "another reader has overwritten that value"
+	}
+	return ""
+}
+
 func checkClone(h *history, r *read) string {
 	if r.found && h.config.Clone != nil && !r.value.Copy {
 		return "that is the shared value"

@@ -226,6 +226,9 @@ var mutants = map[string]mutant{
 		}},
 		func(h *history, _ []*read) { h.options.MaxStaleness = time.Second },
 	},
+	"readers get their own values": {
+		repeated(0, "readers overwrite"), func(_ *history, reads []*read) { reads[1].value.wasRead = true },
+	},
 	"readers get clones": {repeated(0, "Clone"), func(_ *history, reads []*read) { reads[1].value.Copy = false }},
 
 	"a read waits for few loads": {repeated(60 * ms), repeatLoad},

@@ -154,14 +154,15 @@ func (w *world) ask(ctx context.Context, c *call, cache *cache) (err error) {
 		failures := keyErrors(err, map[string]error{})
 		for n, r := range c.reads {
 			r.err = nil
-			if r.value, r.found = values[keys[n]]; !r.found {
+			got, found := values[keys[n]]
+			if r.value, r.found = w.take(got), found; !r.found {
 				r.err = errors.Join(failures[keys[n]], failures[""])
 			}
 		}
 		return err
 	}
 	r := c.reads[0]
-	if r.value, r.stale, r.found, r.err = got.Value, got.Stale, err == nil, err; w.isAbsence(err) {
+	if r.value, r.stale, r.found, r.err = w.take(got.Value), got.Stale, err == nil, err; w.isAbsence(err) {
 		r.err = nil
 	}
 	r.told = c.do == getItem && r.err == nil // see mayBeStale

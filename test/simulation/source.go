@@ -51,7 +51,7 @@ func (s *source) row(i item) row {
 }
 
 func newValue(key, version, load int) value {
-	v := value{Key: key, Version: version, Load: load, Expires: time.Now().Add(tokenTTL).UnixNano()}
+	v := value{Key: key, Version: version, Load: load, Expires: time.Now().Add(tokenTTL).UnixNano(), Read: new(false)}
 	if key == largeKey {
 		v.Padding = padding
 	}

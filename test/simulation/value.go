@@ -37,6 +37,24 @@ type value struct {
 	Expires int64 // in Unix nanoseconds, for the option Until
 	Padding string
 	Copy    bool // Config.Clone has returned it
+
+	// Read is the only memory that a value references. Readers may set it: see settings.take. JSON fills this pointer, so
+	// the cache copies it. With binaryCodec, the cache decodes each reader's value.
+	Read *bool
+
+	wasRead bool `nearcache:"-"` // another reader had set Read
+}
+
+// take returns the record of a value that a cache has returned. The reader may then overwrite that value.
+func (s *settings) take(v value) value {
+	if v.Read != nil {
+		v.wasRead = *v.Read
+		if s.overwrites {
+			*v.Read = true
+		}
+	}
+	v.Read = nil // so that records can be compared
+	return v
 }
 
 var binaryCodec = nearcache.Codec[value]{
@@ -47,6 +65,9 @@ var binaryCodec = nearcache.Codec[value]{
 	Decode: func(data []byte) (value, error) {
 		fields := make([]int64, 4)
 		n, err := binary.Decode(data[1:], binary.BigEndian, fields)
-		return value{int(fields[0]), int(fields[1]), int(fields[2]), fields[3], string(data[1+n:]), false}, err
+		return value{
+			Key: int(fields[0]), Version: int(fields[1]), Load: int(fields[2]), Expires: fields[3],
+			Padding: string(data[1+n:]), Read: new(false),
+		}, err
 	},
 }
