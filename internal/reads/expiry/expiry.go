@@ -6,10 +6,11 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/go-nearcache/nearcache/internal/redis/l2"
 	"github.com/go-nearcache/nearcache/internal/values/erased"
 )
 
-// MinTTL and MaxTTL bound every TTL. Redis counts in milliseconds.
+// MinTTL and MaxTTL bound every TTL but l2.Forever. Redis counts in milliseconds.
 const (
 	MinTTL = time.Millisecond
 	MaxTTL = 10 * 365 * 24 * time.Hour
@@ -39,7 +40,7 @@ func (p *Policy) Of(key string, value erased.Value) (Entry, error) {
 	if err != nil {
 		return Entry{NoStore: true}, err
 	}
-	return e.bounded(), nil
+	return p.bounded(e), nil
 }
 
 // OfFetched is Of for a value from Redis. It also reports whether the value's own expiry time and StaleWhileRevalidate
@@ -53,10 +54,13 @@ func (p *Policy) OfFetched(key string, value erased.Value) (e Entry, expired boo
 	if err != nil {
 		return Entry{NoStore: true}, false
 	}
-	return e.bounded(), e.NoStore && e.TTL < 0 && e.TTL <= -p.StaleWhileRevalidate
+	return p.bounded(e), e.NoStore && e.TTL < 0 && e.TTL <= -p.StaleWhileRevalidate
 }
 
-func (e Entry) bounded() Entry {
+func (p *Policy) bounded(e Entry) Entry {
+	if e.TTL == l2.Forever && p.TTL == l2.Forever {
+		e.TTL = 0
+	}
 	if e.TTL != 0 && e.TTL < MinTTL {
 		return Entry{NoStore: true}
 	}

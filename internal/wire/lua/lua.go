@@ -7,19 +7,23 @@
 package lua
 
 // Replace is a compare-and-set: it stores ARGV[2] for ARGV[3] milliseconds if the key still holds ARGV[1]. If ARGV[3]
-// is 0, it deletes the key instead.
+// is 0, it deletes the key instead. If it is -1, the key gets no TTL.
 const Replace = `
 if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
-if ARGV[3] == '0' then redis.call('DEL', KEYS[1]) else redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3]) end
+if ARGV[3] == '0' then redis.call('DEL', KEYS[1])
+elseif ARGV[3] == '-1' then redis.call('SET', KEYS[1], ARGV[2])
+else redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3]) end
 return 1`
 
-// ReplaceDue stores ARGV[2] for ARGV[3] milliseconds, or deletes the key for 0, if the key still holds ARGV[1] and
-// expires within ARGV[4] milliseconds. A longer TTL shows that a writer has stored the same bytes again.
+// ReplaceDue is Replace for a key that must also expire within ARGV[4] milliseconds. A longer TTL shows that a writer
+// has stored the same bytes again.
 const ReplaceDue = `
 if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
 local left = redis.call('PTTL', KEYS[1])
 if left < 0 or left > tonumber(ARGV[4]) then return 0 end
-if ARGV[3] == '0' then redis.call('DEL', KEYS[1]) else redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3]) end
+if ARGV[3] == '0' then redis.call('DEL', KEYS[1])
+elseif ARGV[3] == '-1' then redis.call('SET', KEYS[1], ARGV[2])
+else redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3]) end
 return 1`
 
 // DeleteLoaded deletes a key that holds a load's lease, a not-found result, or a value that ends with a stamp (see
