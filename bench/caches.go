@@ -75,7 +75,7 @@ func openCaches(ctx context.Context, server *redistest.Server, prefix string, n 
 func addCaches(client *nearcache.Client, prefix string, n int) error {
 	for i := range n {
 		name := fmt.Sprint(prefix, i, ":")
-		if _, err := nearcache.New(client, nearcache.Config[string]{Name: name, Prefix: name, Codec: nearcache.String()}); err != nil {
+		if _, err := nearcache.New(client, nearcache.Config[string]{Name: name, Prefix: name, TTL: nearcache.DefaultTTL, Codec: nearcache.String()}); err != nil {
 			return err
 		}
 	}

@@ -243,7 +243,7 @@ func TestConfigErrors(t *testing.T) {
 			_, err := derived.New(s.client, config)
 			Mentions(t, err, words)
 		}
-		_, err := nearcache.New(s.client, nearcache.Config[string]{Name: "pages", Prefix: Prefix + "pages:"})
+		_, err := nearcache.New(s.client, nearcache.Config[string]{Name: "pages", Prefix: Prefix + "pages:", TTL: nearcache.DefaultTTL})
 		Mentions(t, err, "is taken")
 		_, err = derived.New(nil, derived.Config[string, string]{Name: "n", Compute: do})
 		Mentions(t, err, "client is nil")

@@ -8,6 +8,7 @@ import (
 	"log"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/redis/rueidis"
 
@@ -39,7 +40,7 @@ func Example() {
 	ctx := context.Background()
 	client, prefix := connect(ctx)
 	defer client.Close(ctx)
-	dishes := must(nearcache.New(client, nearcache.Config[string]{Name: "dishes", Prefix: prefix}))
+	dishes := must(nearcache.New(client, nearcache.Config[string]{Name: "dishes", Prefix: prefix, TTL: time.Hour}))
 	check(dishes.SetMany(ctx, map[string]string{"drink": "tea", "dessert": "cake"}))
 
 	menus := must(derived.New(client, derived.Config[string, string]{
@@ -64,7 +65,9 @@ func ExampleCache_Explain() {
 	ctx := context.Background()
 	client, prefix := connect(ctx)
 	defer client.Close(ctx)
-	users := must(nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: prefix + "user:"}))
+	users := must(nearcache.New(client, nearcache.Config[string]{
+		Name: "users", Prefix: prefix + "user:", TTL: time.Hour,
+	}))
 	check(users.Set(ctx, "42", "Ada"))
 	check(client.Fence(ctx))
 

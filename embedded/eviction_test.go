@@ -164,7 +164,7 @@ func TestLiveHeapFollowsTheLimit(t *testing.T) {
 		write := func(count, size int) {
 			client, err := nearcache.Open(t.Context(), nearcache.Options{Redis: redis, Prefixes: []string{Prefix}})
 			Check(t, err)
-			cache, err := nearcache.New(client, nearcache.Config[string]{Name: "items", Prefix: Prefix, Codec: nearcache.String()})
+			cache, err := nearcache.New(client, nearcache.Config[string]{Name: "items", Prefix: Prefix, TTL: nearcache.DefaultTTL, Codec: nearcache.String()})
 			Check(t, err)
 			for keys := range slices.Chunk(Numbered(strings.Repeat("k", size%50), count), 100) {
 				items := make(map[string]string)

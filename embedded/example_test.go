@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/embedded"
@@ -18,7 +19,9 @@ func ExampleRedis() {
 	}
 	defer client.Close(ctx)
 
-	sessions, err := nearcache.New(client, nearcache.Config[string]{Name: "sessions", Prefix: "session:"})
+	sessions, err := nearcache.New(client, nearcache.Config[string]{
+		Name: "sessions", Prefix: "session:", TTL: 24 * time.Hour,
+	})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -184,7 +184,7 @@ func TestTypedCacheFollowsAFailoverClient(t *testing.T) {
 			MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}, // or go-redis resolves that name in the bubble
 		})
 		defer rdb.Close()
-		typed, err := nearcache.New(attachWithOptions(t, rdb, options).Client(), nearcache.Config[string]{Name: "typed", Prefix: "test:"})
+		typed, err := nearcache.New(attachWithOptions(t, rdb, options).Client(), nearcache.Config[string]{Name: "typed", Prefix: "test:", TTL: nearcache.DefaultTTL})
 		check(t, err)
 		for _, want := range []string{"old", "new"} {
 			time.Sleep(maxStaleness)

@@ -355,7 +355,7 @@ func TestTypedCacheBeside(t *testing.T) {
 	server := redistest.Start(t, redistest.Config{})
 	rdb, near := attached(t, optionsOf(server))
 	ctx := t.Context()
-	cache, err := nearcache.New(near.Client(), nearcache.Config[string]{Name: "typed", Prefix: "test:", Codec: nearcache.String()})
+	cache, err := nearcache.New(near.Client(), nearcache.Config[string]{Name: "typed", Prefix: "test:", TTL: nearcache.DefaultTTL, Codec: nearcache.String()})
 	check(t, err)
 	check(t, rdb.Set(ctx, "test:k", "1", 0).Err())
 	if value, err := cache.Get(ctx, "k"); value != "1" || err != nil {

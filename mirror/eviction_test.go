@@ -135,7 +135,7 @@ func TestAMirrorBesideACacheThatDeletesKeys(t *testing.T) {
 				client := Open(t, options)
 				opens := map[string]func() error{
 					"cache": func() error {
-						config := nearcache.Config[string]{Name: "rows", Prefix: Prefix + c.cache}
+						config := nearcache.Config[string]{Name: "rows", Prefix: Prefix + c.cache, TTL: nearcache.DefaultTTL}
 						if c.loads {
 							config.Load = FromSource
 						}

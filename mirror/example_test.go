@@ -69,7 +69,9 @@ func ExampleMirror_Watch() {
 	client, prefix := connect(ctx)
 	defer client.Close(ctx)
 
-	writer := must(nearcache.New(client, nearcache.Config[string]{Name: "flags", Prefix: prefix}))
+	writer := must(nearcache.New(client, nearcache.Config[string]{
+		Name: "flags", Prefix: prefix, TTL: nearcache.NoExpiry,
+	}))
 	check(writer.Set(ctx, "dark-mode", "on"))
 
 	// Flags should outlast an outage, so reads get the last state for up to an hour.

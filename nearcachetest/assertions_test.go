@@ -269,7 +269,7 @@ func TestAssertionsTakeTypedKeys(t *testing.T) {
 		}
 		redis, key := nearcachetest.NewRedis(t), userID{"acme", 42}
 		open := func() *nearcache.CacheOf[userID, string] {
-			cache, err := nearcache.New(redis.NewClient(t, nearcache.Options{}), nearcache.ConfigOf[userID, string]{Prefix: "user:"})
+			cache, err := nearcache.New(redis.NewClient(t, nearcache.Options{}), nearcache.ConfigOf[userID, string]{Prefix: "user:", TTL: nearcache.DefaultTTL})
 			if err != nil {
 				t.Fatal(err)
 			}

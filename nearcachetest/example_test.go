@@ -94,7 +94,9 @@ func ExampleRedis() {
 		redis := nearcachetest.NewRedis(t)
 		newNode := func() *nearcache.Tagged[string] {
 			client := redis.NewClient(t, nearcache.Options{})
-			stock, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "stock", Prefix: "stock:"},
+			stock, err := nearcache.NewTagged(client, nearcache.Config[string]{
+				Name: "stock", Prefix: "stock:", TTL: time.Hour,
+			},
 				func(key string) []string { return []string{"fruit"} })
 			if err != nil {
 				t.Fatal(err)
@@ -176,7 +178,7 @@ func openNames(t testing.TB, faults *nearcachetest.Faults) (*nearcache.Client, *
 	}
 	t.Cleanup(func() { client.Close(context.Background()) })
 	names, err := nearcache.New(client, nearcache.Config[string]{
-		Name: "names", Prefix: "example:name:", Codec: nearcache.String(),
+		Name: "names", Prefix: "example:name:", TTL: time.Hour, Codec: nearcache.String(),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -47,7 +47,7 @@ func openNode(t testing.TB, options nearcache.Options) (*nearcache.Client, *near
 	}
 	check(t, err)
 	t.Cleanup(func() { check(t, client.Close(context.Background())) })
-	cache, err := nearcache.New(client, nearcache.Config[string]{Name: "strings", Prefix: "k:", Codec: nearcache.String()})
+	cache, err := nearcache.New(client, nearcache.Config[string]{Name: "strings", Prefix: "k:", TTL: nearcache.DefaultTTL, Codec: nearcache.String()})
 	check(t, err)
 	return client, cache
 }

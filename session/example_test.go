@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"time"
 
 	"github.com/redis/rueidis"
 
@@ -22,7 +23,9 @@ func openCarts(ctx context.Context) (*nearcache.Client, *nearcache.Cache[string]
 	if err != nil {
 		log.Fatal(err)
 	}
-	carts, err := nearcache.New(client, nearcache.Config[string]{Name: "carts", Prefix: "example:cart:"})
+	carts, err := nearcache.New(client, nearcache.Config[string]{
+		Name: "carts", Prefix: "example:cart:", TTL: 7 * 24 * time.Hour,
+	})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -30,7 +30,7 @@ func useAsAService(t *testing.T, url string, authority *redistest.Authority) err
 		defer cancel()
 		_ = client.Close(ctx)
 	}()
-	cache, err := nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: "user:"})
+	cache, err := nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: "user:", TTL: nearcache.DefaultTTL})
 	check(t, err)
 	if err := cache.Set(t.Context(), "1", "Ada"); err != nil {
 		return err

@@ -166,7 +166,7 @@ func TestFailedRevocationInvalidates(t *testing.T) {
 
 func newStrings(t *testing.T, client *nearcache.Client, name string) *nearcache.Cache[string] {
 	t.Helper()
-	cache, err := nearcache.New(client, nearcache.Config[string]{Name: name, Prefix: "shop:" + name + ":"})
+	cache, err := nearcache.New(client, nearcache.Config[string]{Name: name, Prefix: "shop:" + name + ":", TTL: nearcache.DefaultTTL})
 	check(t, err)
 	return cache
 }

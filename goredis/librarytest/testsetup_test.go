@@ -29,7 +29,7 @@ func TestTypedSetUpWithMiniredis(t *testing.T) {
 	})
 	testutil.Check(t, err)
 	defer client.Close(ctx)
-	users, err := nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: "user:", Codec: nearcache.String()})
+	users, err := nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: "user:", TTL: nearcache.DefaultTTL, Codec: nearcache.String()})
 	testutil.Check(t, err)
 
 	for _, name := range []string{"Ada", "Grace"} {

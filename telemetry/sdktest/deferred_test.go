@@ -13,7 +13,7 @@ import (
 func TestDeferredInvalidationsAreInTheCallersTrace(t *testing.T) {
 	f := newFleet(t)
 	n := f.node("a", func(o *nearcache.Options, _ *nearcache.Config[string]) { o.Prefixes = []string{"user:", "list:"} })
-	lists, err := nearcache.NewTagged(n.Client, nearcache.Config[string]{Name: "lists", Prefix: "list:"},
+	lists, err := nearcache.NewTagged(n.Client, nearcache.Config[string]{Name: "lists", Prefix: "list:", TTL: nearcache.DefaultTTL},
 		func(key string) []string { return []string{key} })
 	check(t, err)
 	tracer := f.options.TracerProvider.Tracer("test")

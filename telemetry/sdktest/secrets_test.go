@@ -33,7 +33,7 @@ func TestNoSecretInSpansAndMetrics(t *testing.T) {
 	}
 	client, err := nearcache.Open(t.Context(), options)
 	check(t, err)
-	cache, err := nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: "test:", Codec: nearcache.String()})
+	cache, err := nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: "test:", TTL: nearcache.DefaultTTL, Codec: nearcache.String()})
 	check(t, err)
 	check(t, cache.Set(t.Context(), "k", "v"))
 	_, err = cache.Get(t.Context(), "k")

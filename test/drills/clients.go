@@ -165,7 +165,7 @@ func openTyped(ctx context.Context, a *actor, reader func(*nearcache.Client, *su
 	s := &subject{close: closeClient, health: func() error { return healthOf(client) }, serving: func() bool { return client.Health().Serving }}
 	s.waitPending = client.WaitPending
 	s.sweep = func(ctx context.Context) error { return client.InvalidatePrefix(ctx, a.ownPrefix+"old:") }
-	config := nearcache.Config[string]{Name: "own", Prefix: a.ownPrefix, Codec: nearcache.String()}
+	config := nearcache.Config[string]{Name: "own", Prefix: a.ownPrefix, TTL: nearcache.DefaultTTL, Codec: nearcache.String()}
 	if a.client.early {
 		config.Load = func(context.Context, string) (string, error) { return "", nearcache.ErrNotFound }
 	}

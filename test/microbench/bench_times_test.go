@@ -87,7 +87,7 @@ func measureTimes[T any](b *testing.B, name string, recent, since time.Time, col
 func benchCall[V any](
 	b *testing.B, client *nearcache.Client, name string, codec nearcache.Codec[V], row V, loads, hasLoader bool,
 ) func() error {
-	config := nearcache.Config[V]{Name: name, Prefix: "bench:" + name + ":", Codec: codec}
+	config := nearcache.Config[V]{Name: name, Prefix: "bench:" + name + ":", TTL: nearcache.DefaultTTL, Codec: codec}
 	if hasLoader {
 		config.Load = func(context.Context, string) (V, error) { return row, nil }
 	}

@@ -83,7 +83,9 @@ func (n *node) nextLatePrefix() (prefix string, ok bool) {
 
 // openLateCache returns a cache whose name is its prefix, or nil.
 func (w *world) openLateCache(n *node, prefix string) *nearcache.Cache[string] {
-	c, err := nearcache.New(n.client, nearcache.Config[string]{Name: prefix, Prefix: prefix, Codec: nearcache.String()})
+	c, err := nearcache.New(n.client, nearcache.Config[string]{
+		Name: prefix, Prefix: prefix, TTL: nearcache.DefaultTTL, Codec: nearcache.String(),
+	})
 	if err != nil {
 		w.refused(err)
 	}

@@ -160,6 +160,7 @@ func (w *world) openCache(n *node, index int) (err error) {
 		config.Store = func(ctx context.Context, key string, _ value) error { return w.storeRow(ctx, key) }
 		config.Remove = w.storeRow
 	}
+	config = cachetest.WithTTL(config)
 	c := new(cache)
 	tags := func(key string) []string { return []string{tagOf(number(key))} }
 	switch {

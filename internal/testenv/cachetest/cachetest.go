@@ -22,6 +22,15 @@ type Items[V any] interface {
 // A Name is a typed key that every text is valid for.
 type Name string
 
+// WithTTL gives DefaultTTL to a config that New would refuse for its lack of a TTL.
+func WithTTL[K comparable, V any](config nearcache.ConfigOf[K, V]) nearcache.ConfigOf[K, V] {
+	loads := config.Load != nil || config.LoadMany != nil || config.LoadPerCall
+	if config.TTL == 0 && !loads && config.Store == nil && config.Entry == nil {
+		config.TTL = nearcache.DefaultTTL
+	}
+	return config
+}
+
 // WithKeys returns a config for keys of type K. Its functions call those of config with the key's text.
 func WithKeys[K comparable, V any](config nearcache.Config[V]) (typed nearcache.ConfigOf[K, V]) {
 	for field, value := range reflect.ValueOf(config).Fields() {

@@ -101,7 +101,9 @@ func runChild() int {
 	if err != nil {
 		return fail(err)
 	}
-	plain, err := nearcache.New(client, nearcache.Config[string]{Name: "test", Prefix: Prefix, Codec: nearcache.String()})
+	plain, err := nearcache.New(client, nearcache.Config[string]{
+		Name: "test", Prefix: Prefix, TTL: nearcache.DefaultTTL, Codec: nearcache.String(),
+	})
 	if err != nil {
 		return fail(err)
 	}

@@ -14,7 +14,7 @@ func TestAllKeysAsPrefixIsLogged(t *testing.T) {
 			NewCache(t, client, nearcache.Config[string]{Prefix: prefix})
 		},
 		"Tagged": func(t *testing.T, client *nearcache.Client, prefix string) {
-			_, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: prefix, Prefix: prefix}, func(string) []string { return nil })
+			_, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: prefix, Prefix: prefix, TTL: nearcache.DefaultTTL}, func(string) []string { return nil })
 			Check(t, err)
 		},
 	} {

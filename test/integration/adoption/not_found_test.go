@@ -253,7 +253,7 @@ func TestNotFoundMustIdentifyAbsence(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		client := Open(t, OptionsFor(StartMemory(t)))
 		for _, own := range []error{context.Canceled, nearcache.ErrUnavailable, (*nearcache.KeyError)(nil), incomparable{}} {
-			_, err := nearcache.New(client, nearcache.Config[string]{Name: "test", Prefix: Prefix, NotFound: own})
+			_, err := nearcache.New(client, nearcache.Config[string]{Name: "test", Prefix: Prefix, TTL: nearcache.DefaultTTL, NotFound: own})
 			Mentions(t, err, "Config.NotFound", "sql.ErrNoRows")
 		}
 		cache := NewCache(t, client, nearcache.Config[string]{NotFound: nearcache.ErrNotFound})

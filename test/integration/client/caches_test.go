@@ -113,7 +113,7 @@ func TestNewTaggedAgain(t *testing.T) {
 	config := nearcache.Config[string]{Name: "test", Prefix: Prefix, Codec: nearcache.String(), TTL: -1}
 	_, err := nearcache.NewTagged(client, config, tags)
 	Mentions(t, err, "TTL")
-	config.TTL = 0
+	config.TTL = nearcache.DefaultTTL
 	for range 2 {
 		cache, err := nearcache.NewTagged(client, config, tags)
 		Check(t, err)
@@ -133,7 +133,7 @@ func TestInspectHandlerOfTagged(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	client := Open(t, OptionsFor(server))
-	cache, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "test", Prefix: Prefix, Codec: nearcache.String()}, func(string) []string { return []string{"t"} })
+	cache, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "test", Prefix: Prefix, TTL: nearcache.DefaultTTL, Codec: nearcache.String()}, func(string) []string { return []string{"t"} })
 	Check(t, err)
 	Check(t, cache.Set(t.Context(), "k", "v"))
 	for _, question := range []string{"/?cache=test&key=k", "/?key=" + Prefix + "k"} {
@@ -160,7 +160,7 @@ func TestManyCachesAreSmall(t *testing.T) {
 	before, bookedBefore := heapInUse(), client.Stats().Local.Bytes
 	for i := range held {
 		// NewCache would add the memory of the harness.
-		cache, err := nearcache.New(client, nearcache.Config[string]{Name: fmt.Sprint("tenant", i), Prefix: fmt.Sprint(Prefix, "tenant:", i, ":"), Codec: nearcache.String()})
+		cache, err := nearcache.New(client, nearcache.Config[string]{Name: fmt.Sprint("tenant", i), Prefix: fmt.Sprint(Prefix, "tenant:", i, ":"), TTL: nearcache.DefaultTTL, Codec: nearcache.String()})
 		Check(t, err)
 		held[i] = cache
 	}
@@ -183,7 +183,7 @@ func TestFirstMissIsBooked(t *testing.T) {
 	client := Open(t, OptionsFor(redistest.Start(t, redistest.Config{})))
 	booked := func() int64 { return client.Stats().Local.Bytes }
 	empty := booked()
-	cache, err := nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: Prefix})
+	cache, err := nearcache.New(client, nearcache.Config[string]{Name: "users", Prefix: Prefix, TTL: nearcache.DefaultTTL})
 	Check(t, err)
 	idle := booked()
 	for range 2 {
@@ -210,7 +210,7 @@ func heapInUse() int64 {
 
 func TestConstructorsRefuseANilClient(t *testing.T) {
 	t.Parallel()
-	config := nearcache.Config[string]{Name: "users", Prefix: Prefix}
+	config := nearcache.Config[string]{Name: "users", Prefix: Prefix, TTL: nearcache.DefaultTTL}
 	_, err := nearcache.New(nil, config)
 	Mentions(t, err, `"users"`, "client is nil", "nearcache.Open")
 	_, err = nearcache.NewTagged(nil, config, func(string) []string { return nil })

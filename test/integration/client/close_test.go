@@ -42,7 +42,7 @@ func TestUseAfterClose(t *testing.T) {
 	closed("DeleteMany", cache.DeleteMany(t.Context(), []string{"k"}))
 	closed("Fence", client.Fence(t.Context()))
 	closed("Explain", cache.Explain(t.Context(), "k").Remote.Err)
-	_, err = nearcache.New(client, nearcache.Config[string]{Name: "late", Prefix: Prefix + "late:"})
+	_, err = nearcache.New(client, nearcache.Config[string]{Name: "late", Prefix: Prefix + "late:", TTL: nearcache.DefaultTTL})
 	closed("New", err)
 	if stats := client.Stats(); stats.Caches["test"].Loads != 1 || stats.Link.Live || stats.Link.Epoch != 0 {
 		t.Errorf("%+v", stats)

@@ -29,7 +29,7 @@ func wantAbsent(t *testing.T, cache *nearcache.Cache[string], key string) {
 func TestInvalidatePrefixOfACacheSparesOnlyCopies(t *testing.T) {
 	t.Parallel()
 	users := nearcache.Config[string]{Name: "users", Prefix: Prefix + "user:", Load: FromSource}
-	logins := nearcache.Config[string]{Name: "logins", Prefix: Prefix + "user:login:"}
+	logins := nearcache.Config[string]{Name: "logins", Prefix: Prefix + "user:login:", TTL: nearcache.DefaultTTL}
 	RunVirtual(t, "a cache", func(t *testing.T) {
 		client, _, _ := openLogged(t, nil)
 		outer, inner := NewCache(t, client, users), NewCache(t, client, logins)

@@ -46,7 +46,7 @@ func wantWarnings(t *testing.T, logs *Logs, want ...string) {
 func newTagged(t *testing.T, client *nearcache.Client, config nearcache.Config[string]) *nearcache.Tagged[string] {
 	t.Helper()
 	config.Name, config.Prefix = "tagged", cmp.Or(config.Prefix, Prefix)
-	tagged, err := nearcache.NewTagged(client, config, Tenants)
+	tagged, err := nearcache.NewTagged(client, cachetest.WithTTL(config), Tenants)
 	Check(t, err)
 	return tagged
 }

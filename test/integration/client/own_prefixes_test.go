@@ -295,7 +295,7 @@ func TestCloseEndsTheWaitOfNew(t *testing.T) {
 		server.Refuse(memory.Links)
 		made := make(chan error)
 		go func() {
-			_, err := nearcache.New(client, nearcache.Config[string]{Prefix: "user:"})
+			_, err := nearcache.New(client, nearcache.Config[string]{Prefix: "user:", TTL: nearcache.DefaultTTL})
 			made <- err
 		}()
 		time.Sleep(time.Second)

@@ -145,7 +145,7 @@ func everything(ctx context.Context, client *nearcache.Client) error {
 
 // everythingTyped is everything without the drop-in client, which needs tracking.
 func everythingTyped(ctx context.Context, client *nearcache.Client) error {
-	config := nearcache.Config[string]{Name: "plain", Prefix: Prefix + "plain:", Codec: nearcache.String()}
+	config := nearcache.Config[string]{Name: "plain", Prefix: Prefix + "plain:", TTL: nearcache.DefaultTTL, Codec: nearcache.String()}
 	plain, err := nearcache.New(client, config)
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ func newTagged(
 	t *testing.T, client *nearcache.Client, tags func(string) []string, load func(context.Context, string) (string, error),
 ) *nearcache.Tagged[string] {
 	t.Helper()
-	config := textConfig{Name: "test", Prefix: Prefix, Codec: nearcache.String(), Load: load}
+	config := textConfig{Name: "test", Prefix: Prefix, TTL: nearcache.DefaultTTL, Codec: nearcache.String(), Load: load}
 	tagged, err := nearcache.NewTagged(client, config, tags)
 	Check(t, err)
 	return tagged

@@ -29,7 +29,7 @@ func TestTypesThatWouldComeBackEmptyAreRefused(t *testing.T) {
 }
 
 func refusalOf[V any](t *testing.T) error {
-	return errorOf(nearcache.New(Open(t, OptionsFor(StartMemory(t))), nearcache.Config[V]{Name: "items", Prefix: Prefix}))
+	return errorOf(nearcache.New(Open(t, OptionsFor(StartMemory(t))), nearcache.Config[V]{Name: "items", Prefix: Prefix, TTL: nearcache.DefaultTTL}))
 }
 
 func TestNestedOpaqueMessageIsNeverStoredEmpty(t *testing.T) {

@@ -51,7 +51,7 @@ func TestInspectHandlerFindsTheCache(t *testing.T) {
 func TestInspectHandlerFindsTaggedItems(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		client := Open(t, OptionsFor(StartRedis(t)))
-		config := nearcache.Config[string]{Name: "pages", Prefix: Prefix, Codec: nearcache.String()}
+		config := nearcache.Config[string]{Name: "pages", Prefix: Prefix, TTL: nearcache.DefaultTTL, Codec: nearcache.String()}
 		pages, err := nearcache.NewTagged(client, config, func(string) []string { return []string{"shop"} })
 		Check(t, err)
 		wantKey := func(asked, want string) {

@@ -46,7 +46,7 @@ func keyedErrors(t *testing.T, server *Memory, client *nearcache.Client) map[str
 	found["changed"] = texts.Set(ctx, privateKey, "\xff\xfe")
 	found["wrong type"] = &nearcache.WrongTypeError{Key: privateKey, Type: "hash"}
 
-	tagged, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "tagged:"},
+	tagged, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "tagged:", TTL: nearcache.DefaultTTL},
 		func(string) []string { return []string{""} })
 	Check(t, err)
 	_, found["invalid tag"] = tagged.Get(ctx, privateKey)

@@ -113,7 +113,7 @@ func TestServeStaleReadsOwnWritesWithTags(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		n := startServing(t)
 		tags := func(string) []string { return []string{"tag"} }
-		config := nearcache.Config[string]{Name: "tagged", Prefix: Prefix, Codec: nearcache.String()}
+		config := nearcache.Config[string]{Name: "tagged", Prefix: Prefix, TTL: nearcache.DefaultTTL, Codec: nearcache.String()}
 		mine, err := nearcache.NewTagged(n.Client, config, tags)
 		Check(t, err)
 		theirs, err := nearcache.NewTagged(Open(t, OptionsFor(n.Server)), config, tags)

@@ -114,7 +114,7 @@ func TestErrorsOfManyWrites(t *testing.T) {
 
 func taggedUnder(t *testing.T, client *nearcache.Client, prefix string) *nearcache.Tagged[string] {
 	t.Helper()
-	tagged, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "tagged", Prefix: prefix}, Tenants)
+	tagged, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "tagged", Prefix: prefix, TTL: nearcache.DefaultTTL}, Tenants)
 	Check(t, err)
 	return tagged
 }

@@ -89,7 +89,7 @@ func TestTypesThatCannotBeKeys(t *testing.T) {
 
 func wantNoKey[K comparable](t *testing.T, words ...string) {
 	t.Helper()
-	client, config := nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{}), nearcache.ConfigOf[K, int]{Prefix: Prefix}
+	client, config := nearcachetest.NewRedis(t).NewClient(t, nearcache.Options{}), nearcache.ConfigOf[K, int]{Prefix: Prefix, TTL: nearcache.DefaultTTL}
 	_, err := nearcache.New(client, config)
 	Mentions(t, err, words...)
 	_, err = nearcache.NewTagged(client, config, func(K) []string { return nil })
@@ -142,7 +142,7 @@ func TestKeyed(t *testing.T) {
 func TestTextThatIsNoKeyReachesNoFunction(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		client := Open(t, OptionsFor(StartMemory(t)))
-		_, err := nearcache.NewTagged(client, nearcache.ConfigOf[orderID, int]{Prefix: Prefix}, func(id orderID) []string {
+		_, err := nearcache.NewTagged(client, nearcache.ConfigOf[orderID, int]{Prefix: Prefix, TTL: nearcache.DefaultTTL}, func(id orderID) []string {
 			t.Errorf("the tags function got %v", id)
 			return nil
 		})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/internal/extension"
+	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
@@ -186,7 +187,7 @@ func TestBatchedFetchesFailIndependently(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close(context.Background())
-	cache, err := nearcache.New(client, nearcache.Config[string]{Name: "test", Prefix: "test:", Codec: nearcache.String()})
+	cache, err := nearcache.New(client, nearcache.Config[string]{Name: "test", Prefix: "test:", TTL: nearcache.DefaultTTL, Codec: nearcache.String()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -275,7 +276,7 @@ func TestDeadlineOfALeaderFailsNoFollower(t *testing.T) {
 				defer func() { _ = client.Close(context.Background()) }()
 				quiet(t, client)
 				config.Name, config.Prefix, config.Codec = "test", "test:", nearcache.String()
-				c, err := nearcache.New(client, config)
+				c, err := nearcache.New(client, cachetest.WithTTL(config))
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -66,7 +66,7 @@ func TestBoundsHoldOnACoarseClock(t *testing.T) {
 					time.Sleep(time.Second) // for the reads that are still delayed
 					check(client.Close(ctx))
 				}()
-				config := nearcache.Config[string]{Name: "a", Prefix: "a:"}
+				config := nearcache.Config[string]{Name: "a", Prefix: "a:", TTL: nearcache.DefaultTTL}
 				reader, err := nearcache.New(client, config)
 				check(err)
 				writer, err := nearcache.New(redis.NewClient(t, nearcache.Options{Prefixes: []string{"a:"}}), config)

@@ -189,7 +189,7 @@ func TestConnectingMisbehaves(t *testing.T) {
 				options := OptionsFor(server)
 				install(&options.Redis, sprung)
 				client := Open(t, options)
-				cache, err := nearcache.New(client, nearcache.Config[string]{Name: "test", Prefix: Prefix, Codec: nearcache.String()})
+				cache, err := nearcache.New(client, nearcache.Config[string]{Name: "test", Prefix: Prefix, TTL: nearcache.DefaultTTL, Codec: nearcache.String()})
 				Check(t, err)
 				Check(t, cache.Set(t.Context(), "a", "v"))
 				sprung.set.Store(true)

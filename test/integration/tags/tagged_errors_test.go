@@ -20,7 +20,7 @@ func TestErrorsOfTaggedNameUserKeys(t *testing.T) {
 	server := redistest.Start(t, redistest.Config{})
 	failure := errors.New("this value cannot be encoded")
 	newTagged := func(name string, load func(context.Context, string) (*string, error)) *nearcache.Tagged[*string] {
-		tagged, err := nearcache.NewTagged(Open(t, OptionsFor(server)), nearcache.Config[*string]{Name: name, Prefix: Prefix + name + ":", Load: load,
+		tagged, err := nearcache.NewTagged(Open(t, OptionsFor(server)), nearcache.Config[*string]{Name: name, Prefix: Prefix + name + ":", TTL: nearcache.DefaultTTL, Load: load,
 			Codec: nearcache.Codec[*string]{
 				Encode: func(v *string) ([]byte, error) {
 					if *v == "" {

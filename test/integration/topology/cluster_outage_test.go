@@ -15,7 +15,7 @@ func TestSetManyFailsOnlyTheKeysOfADeadShard(t *testing.T) {
 	t.Parallel()
 	n := StartCluster(t, redistest.ClusterConfig{Replicas: -1}, Impatient)
 	lagging := NewCache(t, n.Client, nearcache.Config[string]{Name: "lagging", Prefix: Prefix + "lagging:", Load: FromSource, SourceLag: time.Minute})
-	tagged, err := nearcache.NewTagged(n.Client, nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "tagged:"}, Tenants)
+	tagged, err := nearcache.NewTagged(n.Client, nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "tagged:", TTL: nearcache.DefaultTTL}, Tenants)
 	Check(t, err)
 
 	// A hash tag puts an item, its tag and its bookkeeping into one slot. The tag of all items is in a slot of its own.

@@ -126,7 +126,7 @@ func openNamed(t *testing.T, client *nearcache.Client, name string, isTagged boo
 	if !isTagged {
 		return NewCache(t, client, config)
 	}
-	cache, err := nearcache.NewTagged(client, config, Tenants)
+	cache, err := nearcache.NewTagged(client, cachetest.WithTTL(config), Tenants)
 	Check(t, err)
 	return cache
 }

@@ -19,7 +19,7 @@ func TestKeptDeletionSparesWhatWasWrittenSince(t *testing.T) {
 	client := Open(t, OptionsFor(server))
 	cache := NewCache(t, client, nearcache.Config[string]{Name: "test", Prefix: Prefix, Codec: nearcache.String()})
 	delivery := NewCheckpoint(t)
-	tagged, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "tagged:", Codec: nearcache.String()}, func(string) []string {
+	tagged, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "tagged:", TTL: nearcache.DefaultTTL, Codec: nearcache.String()}, func(string) []string {
 		delivery.Pass() // whoever delivers the deletion of a tagged item asks for its tags
 		return []string{"t"}
 	})
@@ -113,7 +113,7 @@ func TestGetManyWithARefusedDeletion(t *testing.T) {
 	for name, newStore := range map[string]func(*testing.T, *nearcache.Client) store{
 		"a cache": func(t *testing.T, client *nearcache.Client) store { return StringCache(t, client, nil) },
 		"one with tags": func(t *testing.T, client *nearcache.Client) store {
-			tagged, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "tagged:", Codec: nearcache.String()}, func(string) []string { return nil })
+			tagged, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "tagged:", TTL: nearcache.DefaultTTL, Codec: nearcache.String()}, func(string) []string { return nil })
 			Check(t, err)
 			return tagged
 		},

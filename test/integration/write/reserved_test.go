@@ -17,7 +17,7 @@ func TestReservedBytesAreRefused(t *testing.T) {
 		server, ctx := StartMemory(t), t.Context()
 		client := Open(t, OptionsFor(server))
 		cache := StringCache(t, client, Always("loaded"))
-		tagged, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "tagged:"}, func(string) []string { return nil })
+		tagged, err := nearcache.NewTagged(client, nearcache.Config[string]{Name: "tagged", Prefix: Prefix + "tagged:", TTL: nearcache.DefaultTTL}, func(string) []string { return nil })
 		Check(t, err)
 		for call, err := range map[string]error{
 			"Get":               errorOf(cache.Get(ctx, key)),
@@ -33,7 +33,7 @@ func TestReservedBytesAreRefused(t *testing.T) {
 				t.Errorf("%s returned %v", call, err)
 			}
 		}
-		Mentions(t, errorOf(nearcache.New(client, nearcache.Config[string]{Name: "reserved", Prefix: Prefix + key})), "Prefix", "own keys")
+		Mentions(t, errorOf(nearcache.New(client, nearcache.Config[string]{Name: "reserved", Prefix: Prefix + key, TTL: nearcache.DefaultTTL})), "Prefix", "own keys")
 		if keys, _ := server.Server.Do("DBSIZE"); keys != 0 {
 			t.Errorf("Redis holds %d keys", keys)
 		}

@@ -116,7 +116,7 @@ var incidents = []incident{
 			if err := f.redis.Command(ctx, mset...).Error(); err != nil {
 				return err
 			}
-			prices, err := nearcache.New(f.nodes[0].client, nearcache.Config[string]{Name: "prices", Prefix: read})
+			prices, err := nearcache.New(f.nodes[0].client, nearcache.Config[string]{Name: "prices", Prefix: read, TTL: nearcache.DefaultTTL})
 			if err != nil {
 				return err
 			}

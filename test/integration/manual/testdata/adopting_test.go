@@ -325,7 +325,7 @@ func TestRedisIsOptional(t *testing.T) {
 			client, err := openWithOptionalRedis(t.Context(), url)
 			harness.Check(t, err)
 			t.Cleanup(func() { harness.CloseNode(t, client) })
-			users, err := nearcache.New(client, nearcache.Config[User]{Name: "users", Prefix: "user:"})
+			users, err := nearcache.New(client, nearcache.Config[User]{Name: "users", Prefix: "user:", TTL: nearcache.DefaultTTL})
 			harness.Check(t, err)
 			return users
 		}

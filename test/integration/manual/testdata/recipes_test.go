@@ -232,7 +232,7 @@ func TestDirectory(t *testing.T) {
 
 func TestTagsOfTypedKeys(t *testing.T) {
 	client = newTestClient(t)
-	users := must(nearcache.NewTagged(client, nearcache.ConfigOf[UserID, User]{Prefix: "user:"}, tenantTags))
+	users := must(nearcache.NewTagged(client, nearcache.ConfigOf[UserID, User]{Prefix: "user:", TTL: nearcache.DefaultTTL}, tenantTags))
 	wanted := map[UserID]error{{"acme", 42}: nearcache.ErrNotFound, {"a:b", 42}: nearcache.ErrNotFound, {"a", 42}: nil}
 	for id := range wanted {
 		check(users.Set(ctx, id, User{Name: "Ada"}))

@@ -167,7 +167,7 @@ func everydayCalls(w *world) recipe {
 func (w *world) onLogin(want string, block func(ctx context.Context, token string) error) recipe {
 	w.lateCommit = false // there is no database that could commit late
 	logins = must(newLogins())
-	second := must(nearcache.New(w.second, nearcache.Config[Login]{Name: "logins", Prefix: "login:"}))
+	second := must(nearcache.New(w.second, nearcache.Config[Login]{Name: "logins", Prefix: "login:", TTL: nearcache.DefaultTTL}))
 	read := func(ctx context.Context, options ...nearcache.ReadOption) (User, error) {
 		login, err := second.Get(ctx, loginKey(id), options...)
 		return User{Name: login.User + login.Theme}, err

@@ -133,7 +133,7 @@ func (s *loginService) release(codec nearcache.Codec[Login], version string) rel
 	return func() node {
 		client := Open(s.t, OptionsFor(s.redis))
 		logins := must(nearcache.New(client, nearcache.Config[Login]{
-			Name: "logins", Prefix: Prefix, Codec: codec, Version: version,
+			Name: "logins", Prefix: Prefix, TTL: nearcache.DefaultTTL, Codec: codec, Version: version,
 		}))
 		return node{
 			read:  func() { s.read(logins) },
