@@ -377,13 +377,44 @@ func TestDoctorOfSettings(t *testing.T) {
 	_, out, _ = called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
 	says(t, out, "policy noeviction", "Keep noeviction for mirrors, logins")
 	s.Do(t, "CONFIG", "SET", "maxmemory-policy", "volatile-lru")
-	if code, out, _ = called(t, bounded(t), nil, "doctor", "redis://"+s.Addr()); code != exitFine || strings.Contains(out, "note") {
+	if code, out, _ = called(t, bounded(t), nil, "doctor", "redis://"+s.Addr()); code != exitFine || !slices.Equal(notesOf(out), []string{"memory"}) {
 		t.Errorf("after what it said was typed: exit code %d:\n%s", code, out)
 	}
 	says(t, out, "can evict logins", "a mirror's keys that have a TTL")
 	s.Do(t, "CONFIG", "SET", "maxmemory-policy", "allkeys-lfu")
 	_, out, _ = called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
 	says(t, out, "CONFIG SET maxmemory-policy allkeys-lru")
+}
+
+// notesOf returns the names of the checks that doctor has rated "note".
+func notesOf(out string) (checks []string) {
+	for _, line := range regexp.MustCompile(`(?m)^ +note +(\w+)`).FindAllStringSubmatch(out, -1) {
+		checks = append(checks, line[1])
+	}
+	return checks
+}
+
+func TestDoctorSaysWhichDataAnEvictingServerSuits(t *testing.T) {
+	s, _ := start(t, redistest.Config{Settings: []string{"maxmemory 100mb"}})
+	for policy, suits := range map[string]string{
+		"allkeys-lru":    "right only for copies",
+		"allkeys-lfu":    "right only for copies",
+		"allkeys-random": "right only for copies",
+		"volatile-lru":   "and for flags without a TTL",
+		"volatile-ttl":   "and for flags without a TTL",
+	} {
+		s.Do(t, "CONFIG", "SET", "maxmemory-policy", policy)
+		code, out, _ := called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
+		if code != exitFine || !slices.Contains(notesOf(out), "memory") {
+			t.Errorf("%s: exit code %d:\n%s", policy, code, out)
+		}
+		says(t, out, suits, "logins and carts on a server with noeviction")
+	}
+
+	s.Do(t, "CONFIG", "SET", "maxmemory", "0") // without a limit, no policy evicts
+	if _, out, _ := called(t, bounded(t), nil, "doctor", "redis://"+s.Addr()); slices.Contains(notesOf(out), "memory") {
+		t.Errorf("without a limit:\n%s", out)
+	}
 }
 
 func TestDoctorOfAFullTrackingTable(t *testing.T) {
