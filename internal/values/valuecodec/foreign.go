@@ -31,14 +31,22 @@ var errNull = errors.New("null is stored")
 // jsonDecoder returns a json.Unmarshal for t that also reads JSON written by other languages. It rejects a null that
 // would silently become a zero value or element. A null in a struct field counts as an absent field. If json.Unmarshal
 // fails, the decoder converts numbers such as 42.0 and times that are not RFC 3339, and tries again.
+//
+// A whole value of 1 or 0 reads as a bool, because go-redis writes a bool like that. Fields and elements do not.
 func jsonDecoder(t reflect.Type) func([]byte) (erased.Value, error) {
 	all := make(shapes)
 	root := all.of(t)
 	absentIfNull := t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface
 	delimiters := elementDelimiters(all)
+	isBool := root.of.Kind() == reflect.Bool && !stdjson.DecodesItself(root.of)
 	return func(data []byte) (value erased.Value, err error) {
 		data = bytes.TrimPrefix(data, []byte(byteOrderMark))
-		switch isNull := string(bytes.TrimSpace(data)) == null; {
+		text := bytes.TrimSpace(data)
+		switch isNull := string(text) == null; {
+		case isBool && string(text) == "1":
+			data = []byte("true")
+		case isBool && string(text) == "0":
+			data = []byte("false")
 		case isNull && absentIfNull:
 			return value, fmt.Errorf("%w: null is stored", errs.ErrNotFound)
 		case isNull && !root.nullable():

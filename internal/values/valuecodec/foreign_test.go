@@ -7,6 +7,7 @@ import (
 	"math/big"
 	"net/netip"
 	"reflect"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -51,6 +52,17 @@ func (r ratio) MarshalJSON() ([]byte, error) {
 	return json.Marshal(float64(r))
 }
 
+type (
+	toggle   bool
+	inverted bool // reads 0 as true
+)
+
+func (i *inverted) UnmarshalJSON(data []byte) error {
+	n, err := strconv.Atoi(string(data))
+	*i = n == 0
+	return err
+}
+
 // reread decodes text as a V, and returns the value's JSON or the error.
 func reread[V any](text string) string {
 	encode, decode := JSON(reflect.TypeFor[V]())
@@ -75,6 +87,13 @@ func TestForeignJSONIsRead(t *testing.T) {
 		{reread[*order], "\ufeffnull\n", "no item"},
 		{reread[int], " 42.0 ", "42"},
 		{reread[big.Int], "4.2e1", "42"},
+		{reread[bool], "1", "true"},
+		{reread[bool], " 0\n", "false"},
+		{reread[*bool], "0", "false"},
+		{reread[toggle], "1", "true"},
+		{reread[inverted], "1", "false"},
+		{reread[int], "1", "1"},
+		{reread[any], "1", "1"},
 		{reread[[]int], "[-0.0,-1.00,1E3,0e999999999,9007199254740991.0]", "[0,-1,1000,0,9007199254740991]"},
 		{reread[time.Time], `"2024-03-04 10:00:00Z"`, `"2024-03-04T10:00:00Z"`},
 		{reread[[]time.Time], `["2024-03-04T10:00:00.5+0130","2024-03-04 10:00:00-05","2024-03-04 10:00:00 +0100","2024-03-04t10:00:00\u002B01:00"]`,
@@ -111,6 +130,11 @@ func TestForeignJSONIsNotMisread(t *testing.T) {
 		{reread[order], "\ufeff null\n", []string{"cannot be null"}},
 		{reread[string], null, []string{"cannot be null"}},
 		{reread[bool], null, []string{"cannot be null"}},
+		{reread[bool], "2", []string{"bool"}},
+		{reread[bool], "1.0", []string{"bool"}},
+		{reread[bool], `"1"`, []string{"bool"}},
+		{reread[[]bool], "[1]", []string{"bool"}},
+		{reread[struct{ On bool }], `{"On":1}`, []string{"On", "bool"}},
 		{reread[[2]int], null, []string{"cannot be null"}},
 		{reread[time.Time], null, []string{"cannot be null"}},
 		{reread[big.Int], null, []string{"cannot be null"}},
