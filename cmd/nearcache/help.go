@@ -55,6 +55,7 @@ tracks everything.
 const explainHelp = `
 explain shows, for each node, what L1 and Redis hold for a key, and whether they agree. KEY is the
 Redis key of an item of a typed cache. With -cache NAME, KEY is the item's key in that cache.
+For an index, give its prefix followed by a second key.
 
 The exit code is 1 if a node:
   - has an entry that still differs from Redis after a fence, or serves a stale one
