@@ -85,7 +85,7 @@ func openHot(ctx context.Context, server *redistest.Server) (*nearcache.Client, 
 	if _, err := seed(ctx, data, hotKeys); err != nil {
 		return nil, nil, nil, err
 	}
-	client, cache, err := open(ctx, server, 256<<20, nearcache.Config[*product]{})
+	client, cache, err := open(ctx, server, 256<<20, nearcache.Config[*product]{ShareValues: true})
 	if err != nil {
 		return nil, nil, nil, err
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -14,7 +15,26 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-// hits compares a read that is served from memory. Every hit must read the clock, to check the bound.
+const (
+	sharedName = "nearcache with ShareValues"
+	flatName   = "nearcache, a struct without references"
+)
+
+// hitSuite measures hits. With -baseline, it only compares them with those of that build.
+func hitSuite(ctx context.Context, server *redistest.Server, rounds int) ([]row, error) {
+	if *baselineFlag != "" {
+		return hitsAgainst(rounds)
+	}
+	rows, err := hits(ctx, server, rounds)
+	if err != nil {
+		return nil, err
+	}
+	ways, err := ownValues(ctx, server, rounds)
+	return append(rows, ways...), err
+}
+
+// hits compares a read that is served from memory. Every hit must read the clock, to check the bound. ristretto and
+// otter share their values, so they meet a cache with ShareValues.
 func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, error) {
 	const n = 1024 // a power of two, so that picking a key costs nothing to speak of
 	data, err := bare(server)
@@ -31,12 +51,23 @@ func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, err
 		ids[i] = id(i)
 	}
 
-	client, cache, err := open(ctx, server, 0, nearcache.Config[*product]{LoadTimeout: time.Hour})
+	client, cache, err := open(ctx, server, 0, nearcache.Config[*product]{ShareValues: true, LoadTimeout: time.Hour})
 	if err != nil {
 		return nil, err
 	}
 	defer client.Close(ctx)
-	if err := warm(ctx, client, cache, n); err != nil {
+	copyingClient, copying, err := open(ctx, server, 0, nearcache.Config[*product]{})
+	if err != nil {
+		return nil, err
+	}
+	defer copyingClient.Close(ctx)
+	flatClient, flat, err := open(ctx, server, 0, nearcache.Config[flatProduct]{})
+	if err != nil {
+		return nil, err
+	}
+	defer flatClient.Close(ctx)
+	err = errors.Join(warm(ctx, client, cache, n), warm(ctx, copyingClient, copying, n), warm(ctx, flatClient, flat, n))
+	if err != nil {
 		return nil, err
 	}
 
@@ -86,7 +117,7 @@ func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, err
 		return nil, fmt.Errorf("rueidis does not hit")
 	}
 
-	nearReader := func(ids []string) func(worker, count int) {
+	nearReader := func(cache *nearcache.Cache[*product], ids []string) func(worker, count int) {
 		n := len(ids)
 		return func(worker, count int) {
 			for i := range count {
@@ -97,7 +128,15 @@ func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, err
 		}
 	}
 	contenders := []contender{
-		{"nearcache", nearReader(ids)},
+		{nearName, nearReader(copying, ids)},
+		{sharedName, nearReader(cache, ids)},
+		{flatName, func(worker, count int) {
+			for i := range count {
+				if p, err := flat.Get(ctx, ids[(i+worker*n/2)&(n-1)]); err != nil || p.Name == "" {
+					panic(err)
+				}
+			}
+		}},
 		{"ristretto", ristrettoReader(plain, ids)},
 		{"ristretto with TTL", ristrettoReader(withTTL, ids)},
 		{"otter GetIfPresent with TTL", func(worker, count int) {
@@ -129,13 +168,13 @@ func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, err
 				}
 			}
 		}},
-		{"nearcache, one key", nearReader(ids[:1])},
+		{sharedName + ", one key", nearReader(cache, ids[:1])},
 		{"ristretto, one key", ristrettoReader(plain, ids[:1])},
 	}
 	turns := shortTurns(contenders, 1, rounds)
 	one := mediansOf(turns)
 	two := mediansOf(shortTurns(contenders, 2, rounds))
-	near := one["nearcache"]
+	near, shared := one[nearName], one[sharedName]
 	loading, err := hitWhileLoading(ctx, cache, ids, ristrettoReader(withTTL, ids), rounds)
 	if err != nil {
 		return nil, err
@@ -145,23 +184,31 @@ func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, err
 	for _, c := range contenders {
 		rows = append(rows, row{what: "  " + c.name, figure: fmt.Sprintf("%s, two goroutines %s", thousandths(one[c.name]), thousandths(two[c.name]))})
 	}
-	against := func(name string) spread { return pairedSpread(turns["nearcache"], turns[name]) }
-	againstTTL := against("ristretto with TTL")
+	against := func(name string) spread { return pairedSpread(turns[sharedName], turns[name]) }
+	againstTTL, decoding := against("ristretto with TTL"), pairedSpread(turns["rueidis DoCache + JSON"], turns[nearName])
+	scaling := ratio(two[sharedName], shared)
+	copyObjects, sharedObjects, flatObjects := allocations(contenders[0]), allocations(contenders[1]), allocations(contenders[2])
 	return append(rows[1:],
-		againstTTL.atMost("hit, against ristretto with TTL", 0.5),
-		against("ristretto").atMost("hit, against ristretto without", 1.5),
-		against("otter GetIfPresent with TTL").atMost("hit, against otter's GetIfPresent with TTL", 0.75),
-		atLeast("rueidis DoCache hit, against a hit", ratio(one["rueidis DoCache"], near), 2.5, raced(one["rueidis DoCache"], near)),
-		atLeast("the same with JSON decoded", ratio(one["rueidis DoCache + JSON"], near), 15, raced(one["rueidis DoCache + JSON"], near)),
-		atLeast("go-redis client-side cache hit, against a hit", ratio(one["go-redis client-side cache"], near), 8, raced(one["go-redis client-side cache"], near)),
-		atMost("two goroutines: loss of scaling, against ristretto's", ratio(two["nearcache"], near)/ratio(two["ristretto"], one["ristretto"]), 1.1, ""),
+		decoding.atLeast("rueidis DoCache hit with JSON decoded, against a default hit", 20),
+		required("≥ 8.00×", decoding.median >= 8),
+		row{what: "a default hit, against one with ShareValues", figure: fmt.Sprintf("%.2f×", ratio(near, shared))},
+		againstTTL.atMost("hit with ShareValues, against ristretto with TTL", 0.5),
+		against("ristretto").atMost("hit with ShareValues, against ristretto without", 1.5),
+		against("otter GetIfPresent with TTL").atMost("hit with ShareValues, against otter's GetIfPresent with TTL", 0.75),
+		atLeast("rueidis DoCache hit without decoding, against one with ShareValues",
+			ratio(one["rueidis DoCache"], shared), 2.5, raced(one["rueidis DoCache"], shared)),
+		atLeast("go-redis client-side cache hit without decoding, against the same",
+			ratio(one["go-redis client-side cache"], shared), 8, raced(one["go-redis client-side cache"], shared)),
+		atMost("two goroutines with ShareValues: loss of scaling, against ristretto's", scaling/ratio(two["ristretto"], one["ristretto"]), 1.1, ""),
 		atMost("two goroutines: the same, against ristretto's with TTL",
-			ratio(two["nearcache"], near)/ratio(two["ristretto with TTL"], one["ristretto with TTL"]), 1.1, ""),
-		atMost("two goroutines that read one key, time of a hit against one's", ratio(two["nearcache, one key"], one["nearcache, one key"]), 0.75,
+			scaling/ratio(two["ristretto with TTL"], one["ristretto with TTL"]), 1.1, ""),
+		atMost("two goroutines that read one shared key, time of a hit against one's", ratio(two[sharedName+", one key"], one[sharedName+", one key"]), 0.75,
 			fmt.Sprintf(" (ristretto %.2f×)", ratio(two["ristretto, one key"], one["ristretto, one key"]))),
-		row{what: "hit while a loader runs, with a context five levels deep, against a hit",
+		row{what: "hit with ShareValues while a loader runs, with a context five levels deep, against one without",
 			figure: fmt.Sprintf("%.2f×", loading/againstTTL.median)},
-		row{"allocations of a hit", fmt.Sprintf("%.2f", allocations(contenders[0])), "0", allocations(contenders[0]) < 0.01},
+		row{what: "allocations of a default hit", figure: fmt.Sprintf("%.2f", copyObjects)},
+		row{what: "allocations with ShareValues, and without references", figure: fmt.Sprintf("%.2f and %.2f", sharedObjects, flatObjects)},
+		required("0", max(sharedObjects, flatObjects) < 0.01),
 	), nil
 }
 

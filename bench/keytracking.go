@@ -94,7 +94,7 @@ func hitAgainstDefault(
 	}
 	var contenders []contender
 	for name, options := range map[string]nearcache.Options{"default": {}, "other": other} {
-		client, cache, err := openWith(ctx, server, options, nearcache.Config[*product]{})
+		client, cache, err := openWith(ctx, server, options, nearcache.Config[*product]{ShareValues: true})
 		if err != nil {
 			return row{}, err
 		}

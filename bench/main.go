@@ -46,7 +46,7 @@ var suites = []suite{
 	{"writes", structWrites},
 	{"strings", stringWrites},
 	{"service", guideService},
-	{"hit", figures(hits)},
+	{"hit", figures(hitSuite)},
 	{"features", figures(features)},
 	{"scopes", figures(scopes)},
 	{"derived", figures(derivedHits)},

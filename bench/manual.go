@@ -112,11 +112,11 @@ func (q *quoter) stalenessAndSpeed() string {
 	return q.hit() + q.fixedRate() + q.staleReads() + "\n" + q.weakCases()
 }
 
-// hit quotes the suites hit and features.
+// hit quotes the suite hit.
 func (q *quoter) hit() string {
-	const format = "- [A hit in L1](bench/RESULTS.md#hit) takes **%.0f ns** with a string key, and allocates nothing. " +
-		"[With a tenant tag](bench/RESULTS.md#features), it takes %.1f× as long.\n"
-	return fmt.Sprintf(format, q.number(q.result("hit", nearName)), q.ratio("features", tenantHitRow))
+	const format = "- [A hit in L1](bench/RESULTS.md#hit) takes **%.0f ns**, with the reader's own copy of a small struct " +
+		"and its slice. With `ShareValues`, it takes %.0f ns and allocates nothing.\n"
+	return fmt.Sprintf(format, q.number(q.result("hit", nearName)), q.number(q.result("hit", sharedName)))
 }
 
 // fixedRate quotes the suite rate for its lowest share of writes.

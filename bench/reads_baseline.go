@@ -46,7 +46,7 @@ func sampleReads(program, baseline string, suites []string, pairs int) ([][]floa
 	return samples, nil
 }
 
-// compareReads returns the first program's time divided by the second's, for some of readSuites.
+// compareReads returns the first program's time divided by the second's, for some suites of serveReads.
 func compareReads(programs [2]string, suites []string) (ratios []float64, err error) {
 	var pair [2]*process[string, float64]
 	for i, program := range programs {

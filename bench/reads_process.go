@@ -2,9 +2,11 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
+	"reflect"
 	"time"
 
 	"github.com/go-nearcache/nearcache"
@@ -26,6 +28,33 @@ func serveTurns(ctx context.Context) error {
 	return serveWrites(ctx)
 }
 
+// A flatProduct is a product without references.
+type flatProduct struct {
+	ID          int     `json:"id"`
+	Name        string  `json:"name"`
+	Description string  `json:"description"`
+	Price       float64 `json:"price"`
+}
+
+// warmCache returns a cache whose items are all in L1, and have one value. It has Config.ShareValues if shares is true
+// and the commit has that field.
+func warmCache[V any](ctx context.Context, client *nearcache.Client, value V, ids []string, shares bool) (*nearcache.Cache[V], error) {
+	name := fmt.Sprintf("%T", value)
+	config := nearcache.Config[V]{
+		Name: name, Prefix: prefix + fmt.Sprint(shares, ":"),
+		Load: func(context.Context, string) (V, error) { return value, nil },
+	}
+	if field := reflect.ValueOf(&config).Elem().FieldByName("ShareValues"); field.IsValid() {
+		field.SetBool(shares)
+	}
+	cache, err := nearcache.New(client, config)
+	if err != nil {
+		return nil, err
+	}
+	readAll := contender{name, func(int, int) { _, _ = cache.GetMany(ctx, ids) }} // a failed read is no hit
+	return cache, awaitHits(client, readAll, len(ids), 1, name)
+}
+
 // serveReads runs turns of single calls. It gets a name from readSuites, and replies with the nanoseconds of one call.
 func serveReads(ctx context.Context) error {
 	const hot, cold = 1024, 1 << 17
@@ -44,7 +73,7 @@ func serveReads(ctx context.Context) error {
 	}
 	// With a loader, the node also remembers each deletion for a failover.
 	load := func(context.Context, string) (string, error) { return "a loaded value", nil }
-	// The tagged cache lies under this cache's prefix, which causes a warning.
+	// The other caches lie under this cache's prefix, which causes a warning.
 	onlyErrors := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	options := nearcache.Options{MaxBytes: 256 << 20, Logger: onlyErrors}
 	client, cache, err := openWith(ctx, server, options, nearcache.Config[string]{Codec: nearcache.String(), Load: load})
@@ -70,6 +99,12 @@ func serveReads(ctx context.Context) error {
 		return err
 	}
 
+	flat, flatErr := warmCache(ctx, client, flatProduct{Name: "a thing of use"}, ids[:hot], false)
+	shared, sharedErr := warmCache(ctx, client, new(sampleProduct(0)), ids[:hot], true)
+	if err := errors.Join(flatErr, sharedErr); err != nil {
+		return err
+	}
+
 	getInTime := func(key string) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
@@ -83,6 +118,14 @@ func serveReads(ctx context.Context) error {
 		case "hit":
 			for ; calls < 30_000 && err == nil; calls++ {
 				_, err = cache.Get(ctx, ids[calls%hot])
+			}
+		case "flat hit":
+			for ; calls < 30_000 && err == nil; calls++ {
+				_, err = flat.Get(ctx, ids[calls%hot])
+			}
+		case "shared hit":
+			for ; calls < 30_000 && err == nil; calls++ {
+				_, err = shared.Get(ctx, ids[calls%hot])
 			}
 		case "tagged hit":
 			for ; calls < 15_000 && err == nil; calls++ {

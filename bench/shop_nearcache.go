@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"slices"
 
 	gojson "github.com/goccy/go-json"
 	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
@@ -42,9 +43,9 @@ func openNearShop(ctx context.Context, s *shop) (shopNode, error) {
 		Name: "orders", Prefix: ordersPrefix, TTL: remoteTTL,
 		Load: s.db.orders, MaxConcurrentLoads: 20,
 	}
-	if s.library.fastJSON {
-		users.Codec = fastJSON[shopUser]()
-		orders.Codec = fastJSON[[]shopOrder]()
+	if s.library.fastJSON { // without Clone, each hit would decode
+		users.Codec, users.Clone = fastJSON[shopUser](), cloneShopUser
+		orders.Codec, orders.Clone = fastJSON[[]shopOrder](), cloneShopOrders
 	}
 	userCache, usersErr := nearcache.New(client, users)
 	orderCache, ordersErr := nearcache.NewTagged(client, orders, func(page string) []string {
@@ -56,6 +57,26 @@ func openNearShop(ctx context.Context, s *shop) (shopNode, error) {
 		return nil, err
 	}
 	return n, nil
+}
+
+func clonePointer[T any](shared *T) *T {
+	if shared == nil {
+		return nil
+	}
+	return new(*shared)
+}
+
+func cloneShopUser(u shopUser) shopUser {
+	u.Roles, u.DeletedAt, u.Recent = slices.Clone(u.Roles), clonePointer(u.DeletedAt), cloneShopOrders(u.Recent)
+	return u
+}
+
+func cloneShopOrders(shared []shopOrder) []shopOrder {
+	own := slices.Clone(shared)
+	for i := range own {
+		own[i].Coupon = clonePointer(own[i].Coupon)
+	}
+	return own
 }
 
 func fastJSON[V any]() nearcache.Codec[V] {

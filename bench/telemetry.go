@@ -50,7 +50,7 @@ func observed(ctx context.Context, server *redistest.Server, rounds int) ([]row,
 		{"SDK without a reader", sdkmetric.NewMeterProvider()},
 		{"SDK, read every 100 ms", scraped},
 	} {
-		client, cache, err := openWith(ctx, server, nearcache.Options{MeterProvider: c.meter, Name: c.name}, nearcache.Config[product]{})
+		client, cache, err := openWith(ctx, server, nearcache.Options{MeterProvider: c.meter, Name: c.name}, nearcache.Config[product]{ShareValues: true})
 		if err != nil {
 			return nil, err
 		}
