@@ -41,7 +41,7 @@ require (
 	github.com/hashicorp/memberlist v0.7.0 // indirect
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
-	github.com/jackc/puddle/v2 v2.2.3 // indirect
+	github.com/jackc/puddle/v2 v2.2.4 // indirect
 	github.com/klauspost/compress v1.20.5 // indirect
 	github.com/miekg/dns v1.1.73 // indirect
 	github.com/minio/highwayhash v1.0.4 // indirect
@@ -79,7 +79,7 @@ require (
 	github.com/go-nearcache/nearcache/broadcast/nats v0.0.0-20270110053443-fa2ed7981d62
 	github.com/go-nearcache/nearcache/broadcast/rabbitmq v0.0.0-20270110053443-fa2ed7981d62
 	github.com/go-nearcache/nearcache/source/postgres v0.0.0-20270110053443-fa2ed7981d62
-	github.com/jackc/pgx/v5 v5.13.0
+	github.com/jackc/pgx/v5 v5.14.1
 	go.opentelemetry.io/auto/sdk v1.2.1 // indirect
 	go.opentelemetry.io/otel v1.47.0
 	go.opentelemetry.io/otel/log v1.47.0 // indirect

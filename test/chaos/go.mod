@@ -13,7 +13,7 @@ require (
 	github.com/go-nearcache/nearcache v0.0.0-20270110053443-fa2ed7981d62
 	github.com/go-nearcache/nearcache/goredis v0.0.0-20270110053443-fa2ed7981d62
 	github.com/go-nearcache/nearcache/source/postgres v0.0.0-20270110053443-fa2ed7981d62
-	github.com/jackc/pgx/v5 v5.13.0
+	github.com/jackc/pgx/v5 v5.14.1
 	github.com/redis/go-redis/v9 v9.23.0
 	github.com/redis/rueidis v1.0.80
 	golang.org/x/sys v0.50.0
@@ -28,7 +28,7 @@ require (
 	github.com/go-logr/stdr v1.2.2 // indirect
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
-	github.com/jackc/puddle/v2 v2.2.3 // indirect
+	github.com/jackc/puddle/v2 v2.2.4 // indirect
 	go.opentelemetry.io/auto/sdk v1.2.1 // indirect
 	go.opentelemetry.io/otel v1.47.0 // indirect
 	go.opentelemetry.io/otel/log v1.47.0 // indirect
