@@ -1,4 +1,4 @@
-# The checks that are too slow for the nightly run.
+# The checks that are too slow for the nightly run, or whose result changes without a commit.
 name: Weekly
 
 on:
@@ -44,3 +44,15 @@ jobs:
           go-version-file: go.mod
           cache-dependency-path: "**/go.sum"
       - run: make planted DURATION=15m # a search ends at its first finding, and the rarest faults need minutes
+
+  vulnerabilities: # no minimum version of a dependency has a known fault that the library can reach
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable # go.mod names a version without the fixes of the standard library
+          check-latest: true
+          cache-dependency-path: "**/go.sum"
+      - run: make vulnerabilities
