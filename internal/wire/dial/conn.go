@@ -5,6 +5,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"unsafe"
 )
 
 // A Conn is a connection that can be closed while it is in use.
@@ -24,6 +25,13 @@ func (c *Conn) Read(b []byte) (int, error) {
 		err = ErrAborted
 	}
 	return n, err
+}
+
+// WriteString makes rueidis's bufio.Writer pass a large value straight to the socket. Otherwise it would copy the value
+// through its buffer, with one system call for each part. The bytes stay those of s, which is safe because a Write must
+// neither change nor keep them.
+func (c *Conn) WriteString(s string) (int, error) {
+	return c.Write(unsafe.Slice(unsafe.StringData(s), len(s)))
 }
 
 // NetConn returns the underlying connection, below TLS if there is TLS.
