@@ -9,10 +9,10 @@ import (
 	"io"
 	"net"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/go-nearcache/nearcache/internal/base/background"
+	"github.com/go-nearcache/nearcache/internal/base/errs"
 	"github.com/go-nearcache/nearcache/internal/wire/reply"
 	"github.com/go-nearcache/nearcache/internal/wire/resp"
 )
@@ -161,7 +161,7 @@ const maxReplyBytes = 1 << 20 // INFO server has about 700 bytes
 
 // IsHangUp reports whether a read failed because the server closed the connection. A server that leaves commands unread
 // resets it.
-func IsHangUp(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) }
+func IsHangUp(err error) bool { return errors.Is(err, io.EOF) || errs.IsReset(err) }
 
 // explainRead adds to a read error what it means for a new connection.
 func explainRead(err error) error {
