@@ -91,12 +91,7 @@ func TestCloseDuringEverything(t *testing.T) {
 		rounds = 10
 	}
 	for range rounds {
-		c, err := New(Options{MaxBytes: smallestBudget})
-		if err != nil {
-			t.Fatal(err)
-		}
-		s := c.NewShard()
-		s.Renew(Now())
+		c, s := open(t, Options{MaxBytes: smallestBudget})
 		v := NewView[[]byte](c, "v")
 		var wg sync.WaitGroup
 		var busy atomic.Int64

@@ -1,14 +1,13 @@
 package localcache
 
 import (
-	"fmt"
 	"sync"
 	"testing"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 )
 
-// open returns a cache that is closed when the test ends, with one live shard.
+// open returns a cache with one live shard. When the test ends, the cache is checked and closed.
 func open(t testing.TB, o Options) (*Cache, *Shard) {
 	t.Helper()
 	c, err := New(o)
@@ -16,6 +15,7 @@ func open(t testing.TB, o Options) (*Cache, *Shard) {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.Close)
+	t.Cleanup(func() { checkBooks(t, c) })
 	s := c.NewShard()
 	s.Renew(Now())
 	return c, s
@@ -35,60 +35,6 @@ func mustFill[V any](t testing.TB, v *View[V], k Key, token Token, value V, dead
 func sweep(c *Cache) {
 	c.sweepRequests.Give()
 	c.Wait()
-}
-
-// checkBooks compares the statistics with each other, and the index with the window and with ristretto. No other
-// goroutine may use the cache meanwhile.
-func checkBooks(t testing.TB, c *Cache) {
-	t.Helper()
-	c.Wait()
-	if wrong := auditBooks(c); wrong != "" {
-		t.Error(wrong)
-	}
-}
-
-func auditBooks(c *Cache) string {
-	stats := c.Stats()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	held := map[*header]bool{}
-	for e := c.window.oldest(); e != &c.window.end; e = e.newer {
-		held[e] = true
-	}
-	inWindow, storedBytes := len(held), int64(0)
-	if !c.closed() {
-		c.store.cache.IterValues(func(e *header) bool {
-			held[e] = true
-			return false
-		})
-		storedBytes = c.store.cache.MaxCost() - c.store.cache.RemainingCost()
-	}
-	var items, bytes int64
-	for _, p := range c.index.pages {
-		for e := range p.all {
-			if !held[e] {
-				return fmt.Sprintf("%v is in the index, but neither in the window nor in ristretto", e.key())
-			}
-			items++
-			bytes += e.cost()
-		}
-	}
-	if stats.Items != items || int64(len(held)) != items || inWindow != c.window.entries {
-		return fmt.Sprintf("%d items on the books, %d in the index, %d held; %d in a window of %d",
-			stats.Items, items, len(held), inWindow, c.window.entries)
-	}
-	if stats.Bytes-c.fixed() != bytes || c.window.bytes+storedBytes != bytes || c.backlog.deletedBytes != 0 {
-		return fmt.Sprintf("%d bytes on the books, %d in the index, %d in the window, %d in ristretto, %d deleted",
-			stats.Bytes-c.fixed(), bytes, c.window.bytes, storedBytes, c.backlog.deletedBytes)
-	}
-	e, i := stats.Evictions, stats.Invalidations
-	removed := e.Capacity + e.Expired + e.Rejected + e.Flushed + e.Replaced +
-		i.Tracking.Evicted + i.Broadcast.Evicted + i.Local.Evicted
-	if stats.Fills.Accepted != uint64(stats.Items)+removed {
-		return fmt.Sprintf("%d fills, but %d items and %d departures: %+v",
-			stats.Fills.Accepted, stats.Items, removed, stats)
-	}
-	return ""
 }
 
 // breakpoints stops fills and invalidations when they are about to change something.

@@ -67,6 +67,7 @@ func (m deletionFirst) invalidate(k int) {
 	m.c.mu.Lock()
 	if e := m.c.index.find(key); e != nil {
 		m.c.drop(e, removedInvalidated)
+		m.c.invalidated[Tracking]++
 	}
 	m.c.mu.Unlock()
 	m.between()

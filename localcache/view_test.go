@@ -101,9 +101,9 @@ func TestViewClose(t *testing.T) {
 	checkBooks(t, c)
 }
 
-// Views are closed while they are used, and then the cache.
+// Views are closed while they are used. In every second round, so is the cache.
 func TestViewCloseDuringEverything(t *testing.T) {
-	for range 10 {
+	for round := range 20 {
 		c, s := open(t, Options{MaxBytes: smallestBudget})
 		var running sync.WaitGroup
 		for range 4 {
@@ -111,6 +111,9 @@ func TestViewCloseDuringEverything(t *testing.T) {
 			for worker := range 3 {
 				running.Go(func() {
 					for i := range 500 {
+						if worker == 0 && i == 250 {
+							v.Close()
+						}
 						k := v.Key(fmt.Sprint(i % 50))
 						v.Fill(k, v.Token(k, s), "value", Never, 0)
 						v.Get(k, Now(), 0)
@@ -121,9 +124,14 @@ func TestViewCloseDuringEverything(t *testing.T) {
 					}
 				})
 			}
-			running.Go(v.Close)
 		}
-		c.Close()
+		if round%2 == 1 {
+			c.Close()
+		}
 		running.Wait()
+		checkBooks(t, c)
+		if items := c.Stats().Items; items != 0 {
+			t.Errorf("%d entries have outlived their views", items)
+		}
 	}
 }
