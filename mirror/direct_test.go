@@ -274,3 +274,33 @@ func TestSourceSaysWhetherTheCopyHasAnswered(t *testing.T) {
 		wantSources(nearcache.FromRedis)
 	})
 }
+
+// Without pushes, nothing would correct a value that has got the TTL of a later lease.
+func TestADisconnectedMirrorReadsAValueWithItsOwnTTL(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		f := start(t, items{"flag": "1"}, staleFor(time.Hour))
+		w := watchOf(t, f.Mirror, func() {})
+		f.redis.SetLatency(time.Millisecond)
+		f.refuseLinks()
+		settle()
+		f.set("flag", "2")
+		overwritten := make(chan struct{})
+		overwrite := sync.OnceFunc(func() {
+			defer close(overwritten)
+			time.Sleep(time.Millisecond / 2)
+			f.set("flag", "brief", "PX", "1000")
+			settle()
+			f.set("flag", "3")
+		})
+		f.redis.Observe(func(command []string) {
+			if command[0] == "MGET" {
+				go overwrite()
+			}
+		})
+		f.want("flag", "2", nearcache.Fresh()) // makes the mirror read the key again
+		<-overwritten
+		time.Sleep(10 * time.Second)
+		f.want("flag", "2")
+		w.want(t, items{"flag": "2"})
+	})
+}
