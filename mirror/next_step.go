@@ -63,7 +63,7 @@ func (m *mirror) judgeMirror(q *query) verdict {
 // judgeWithoutCopy is for a read of one key while the mirror is too large.
 func (m *mirror) judgeWithoutCopy(q *query) verdict {
 	v := verdict{next: askRedis, err: m.broken}
-	if q.patience == exhausted || q.fetchFailed() {
+	if q.patience == exhausted || q.fetchFailed() && !q.awaitsReturn() {
 		v.next = finish
 	}
 	if err := q.unfetched(); err != nil {
@@ -125,7 +125,7 @@ func (m *mirror) judgeUncovered(q *query, s state) verdict {
 	switch cause := cmp.Or(q.unfetched(), untracked, m.stats.Err, errRescans); {
 	case errors.Is(untracked, tracking.ErrNoTracking):
 		return m.notYet(q, finish, untracked)
-	case untracked != nil && (q.key == "" || q.fetchFailed()) && localcache.Now() >= q.waitsUntil:
+	case untracked != nil && (q.key == "" || q.fetchFailed()) && !q.awaitsReturn():
 		return m.notYet(q, finish, cause)
 	case untracked != nil && q.key == "":
 		return m.notYet(q, awaitReconnect, cause)

@@ -31,6 +31,22 @@ func MarkOf(ctx context.Context) Mark {
 	return Mark{}
 }
 
+// A Handler has the times of the message handler that a read works for. Deadline is localcache.Never if it has none.
+type Handler struct{ Arrived, Deadline localcache.Instant }
+
+// HandlerOf returns the Handler of a handler's context, or of a Compute that runs only for that handler.
+func HandlerOf(ctx context.Context) Handler {
+	mark := MarkOf(ctx)
+	h := Handler{Arrived: mark.NotBefore, Deadline: localcache.Never}
+	if mark.Call != nil {
+		h = mark.Call.Handler
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		h.Deadline = min(h.Deadline, localcache.At(deadline))
+	}
+	return h
+}
+
 // CallOf returns the running loader call that a context belongs to, or nil.
 func CallOf(ctx context.Context) *Call {
 	if call, _ := causal.Of(ctx).(*Call); call != nil && !call.ended.Load() {
