@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -20,6 +21,9 @@ import (
 type replicasDeployment struct {
 	sentinelDeployment
 	network *fleet // its wires alone: those of the first node to each server, of the second …
+
+	otherShard *redistest.Server // a primary without keys, which the sentinels and the nodes do not know
+	onDial     *atomic.Pointer[dialHook]
 }
 
 func runReplicas(ctx context.Context) (d replicasDeployment, err error) {
@@ -27,7 +31,10 @@ func runReplicas(ctx context.Context) (d replicasDeployment, err error) {
 	if err != nil {
 		return d, err
 	}
-	d = replicasDeployment{sentinelDeployment{s}, new(fleet)}
+	d = replicasDeployment{sentinelDeployment: sentinelDeployment{s}, network: new(fleet), onDial: new(atomic.Pointer[dialHook])}
+	if d.otherShard, err = redistest.Run(ctx, redistest.Config{Settings: []string{"repl-diskless-sync-delay 0"}}); err != nil {
+		return d, errors.Join(err, s.Close())
+	}
 	for range topologyBounds {
 		for _, server := range s.Servers {
 			var w nodeWires
@@ -43,7 +50,7 @@ func runReplicas(ctx context.Context) (d replicasDeployment, err error) {
 }
 
 func (d replicasDeployment) Close() error {
-	err := d.sentinelDeployment.Close()
+	err := errors.Join(d.sentinelDeployment.Close(), d.otherShard.Close())
 	for _, w := range d.network.wires {
 		for _, one := range []*wire{w.data, w.link} {
 			if one != nil {
@@ -59,9 +66,15 @@ func (d replicasDeployment) optionOf(node int) rueidis.ClientOption {
 	option := d.option()
 	option.DialCtxFn = func(ctx context.Context, address string, dialer *net.Dialer, secure *tls.Config) (net.Conn, error) {
 		for i, server := range d.Servers {
-			if server.Addr() == address {
-				return d.network.wires[node*len(d.Servers)+i].addresses().dial(ctx, address, dialer, secure)
+			if server.Addr() != address {
+				continue
 			}
+			if hook := d.onDial.Load(); hook != nil {
+				if err := (*hook)(node, server); err != nil {
+					return nil, err
+				}
+			}
+			return d.network.wires[node*len(d.Servers)+i].addresses().dial(ctx, address, dialer, secure)
 		}
 		return dialer.DialContext(ctx, "tcp", address)
 	}
@@ -166,11 +179,9 @@ func (d replicasDeployment) faults() []topologyFault {
 				return err
 			}
 			time.Sleep(time.Duration(f.pick.rng.IntN(1000)) * time.Millisecond)
-			host, port, err := net.SplitHostPort(primary.Addr())
-			if err != nil {
-				return err
-			}
-			return replica.Command(ctx, "REPLICAOF", host, port).Error()
+			return replicate(ctx, replica, primary)
 		}),
+		topologyFault{"replica stalled during a switch", d.stallDuringSwitch},
+		topologyFault{"replica moved to another shard", d.moveToAnotherShard},
 	)
 }

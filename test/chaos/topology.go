@@ -67,7 +67,8 @@ type topologyFleet struct {
 
 type topologyNode struct {
 	*node
-	plain *nearcache.Cache[*item]
+	plain           *nearcache.Cache[*item]
+	followsReplicas bool
 }
 
 var topologyBounds = []time.Duration{time.Second, 400 * time.Millisecond, 600 * time.Millisecond, 500 * time.Millisecond}
@@ -162,6 +163,7 @@ func (f *topologyFleet) start(ctx context.Context) error {
 			return err
 		}
 		n := &topologyNode{node: &node{nodeConfig: nodeConfig{ID: id, Bound: bound, Tracking: options.Tracking}, client: client}}
+		n.followsReplicas = options.FollowReplicas
 		f.nodes = append(f.nodes, n)
 		if n.plain, err = nearcache.New(client, nearcache.Config[*item]{Name: classNames[plain], Prefix: plain.prefix(), Codec: rig.Codec, TTL: longLife}); err != nil {
 			return err
@@ -250,10 +252,42 @@ func (f *topologyFleet) harm(ctx context.Context) error {
 		err = f.calm(ctx)
 	}
 	f.journal.note("%s is over", chosen.kind)
+	if err == nil {
+		err = f.awaitL1(ctx)
+	}
 	if err != nil {
 		return fmt.Errorf("chaos: %s: %w", chosen.kind, err)
 	}
 	return nil
+}
+
+// l1Limit is how long L1 may stay off after a fault. A node needs about 3 s to leave a stalled replica.
+const l1Limit = 10 * time.Second
+
+// awaitL1 waits until each node with FollowReplicas serves from L1 again. Health does not tell, because a tracking
+// connection can be live without advancing the watermark.
+func (f *topologyFleet) awaitL1(ctx context.Context) error {
+	deadline := time.Now().Add(l1Limit)
+	for _, n := range f.nodes {
+		for n.followsReplicas && !n.servesFromL1(ctx) {
+			if time.Now().After(deadline) {
+				return fmt.Errorf("L1 of node %d is still off after %v: %+v", n.ID, l1Limit, n.client.Stats().Links)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	}
+	return nil
+}
+
+// servesFromL1 reports whether every primary's watermark is within the bound, and L1 answers for a hot key.
+func (n *topologyNode) servesFromL1(ctx context.Context) bool {
+	if worst := n.client.Stats().Link; !worst.Live || worst.Staleness > n.Bound {
+		return false
+	}
+	return slices.ContainsFunc(keyNames[plain.first():][:sampledKeys], func(name string) bool {
+		read, err := n.plain.GetItem(ctx, name)
+		return err == nil && read.Source == nearcache.FromL1
+	})
 }
 
 func (f *topologyFleet) read(ctx context.Context, n *topologyNode, stream uint64) {
