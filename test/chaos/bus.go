@@ -101,6 +101,7 @@ func (f *fleet) startBusNode(ctx context.Context, id int) (err error) {
 	f.wires = append(f.wires, w)
 	config := nodeConfigs[id]
 	config.ID, config.Tracking, config.Wires = id, nearcache.RequireBus, w.addresses()
+	config.Overwrites = readersOverwrite(f.seed)
 	n, err := awaitNode(ctx, config, f.login, f.source)
 	if err != nil {
 		return err

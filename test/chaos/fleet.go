@@ -212,7 +212,7 @@ func (f *fleet) layWires(id int, listen string) (w nodeWires, err error) {
 
 func (f *fleet) startNode(ctx context.Context, id int) (err error) {
 	config := nodeConfigs[id]
-	config.ID = id
+	config.ID, config.Overwrites = id, readersOverwrite(f.seed)
 	if uint64(id) != f.seed%uint64(len(nodeConfigs)) { // one node keeps the default, as during a rollout
 		config.Tracking = f.tracking
 	}

@@ -34,6 +34,7 @@ type nodeConfig struct {
 	Ahead      bool // sourced and tagged items are refreshed before their end, and loaded several at a time
 	Through    bool // sourced items are written through the library
 	FailSafe   bool // sourced items are served past every bound if a load fails or is slow, to readers that set none
+	Overwrites bool // readers overwrite what they read from typed caches: see readersOverwrite
 	Tracking   nearcache.TrackingPolicy
 	Wires      wires // with RequireBus, Link leads to the broker
 }
@@ -187,7 +188,7 @@ func openNode(ctx context.Context, config nodeConfig, login *rig.Credentials, so
 		all.DetachedRefresh = true
 		all.Shadow = nearcache.Shadow{SampleRate: 0.01, MaxPerSecond: 50}
 		all.Entry = func(string, *item) nearcache.EntryOptions { return nearcache.EntryOptions{LocalTTL: sourcedLife} }
-		all.Clone = func(i *item) *item { other := *i; return &other }
+		all.Clone = cloneItem
 	}
 	if config.Through {
 		store := source.(*memorySource) // of this process
@@ -207,7 +208,7 @@ func openNode(ctx context.Context, config nodeConfig, login *rig.Credentials, so
 		configs[sourced].FailSafe = nearcache.FailSafe{MaxAge: time.Minute, SoftTimeout: loadTimeout / 10, RetryAfter: loadTimeout / 2}
 	}
 	for c := range classes {
-		configs[c].Name, configs[c].Prefix, configs[c].Codec = classNames[c], c.prefix(), rig.Codec
+		config.configure(&configs[c], c)
 		if c == tagged {
 			n.tagged, err = nearcache.NewTagged(n.client, configs[c], func(key string) []string { return []string{tagOf(key)} })
 			n.caches[c] = n.tagged
@@ -217,6 +218,7 @@ func openNode(ctx context.Context, config nodeConfig, login *rig.Credentials, so
 		if err != nil {
 			return nil, errors.Join(err, n.close())
 		}
+		n.caches[c] = config.asRead(n.caches[c])
 	}
 	if config.typedOnly() {
 		return n, nil
@@ -244,7 +246,9 @@ func (n *node) testify(w witness, key int, value *item, err error, began, ended 
 	switch {
 	case err == nil:
 		tier := oracle.Remote
-		if value.Made < began {
+		if value.Made == madeUnknown {
+			tier = oracle.Unknown
+		} else if value.Made < began {
 			tier = oracle.Local
 		}
 		version := value.Version

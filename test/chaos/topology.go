@@ -67,7 +67,6 @@ type topologyFleet struct {
 
 type topologyNode struct {
 	*node
-	plain           *nearcache.Cache[*item]
 	followsReplicas bool
 }
 
@@ -162,20 +161,22 @@ func (f *topologyFleet) start(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		n := &topologyNode{node: &node{nodeConfig: nodeConfig{ID: id, Bound: bound, Tracking: options.Tracking}, client: client}}
-		n.followsReplicas = options.FollowReplicas
+		config := nodeConfig{ID: id, Bound: bound, Tracking: options.Tracking, Overwrites: readersOverwrite(f.seed)}
+		n := &topologyNode{node: &node{nodeConfig: config, client: client}, followsReplicas: options.FollowReplicas}
 		f.nodes = append(f.nodes, n)
-		if n.plain, err = nearcache.New(client, nearcache.Config[*item]{Name: classNames[plain], Prefix: plain.prefix(), Codec: rig.Codec, TTL: longLife}); err != nil {
-			return err
+		for _, c := range []class{plain, mirrored} {
+			items := nearcache.Config[*item]{TTL: longLife}
+			config.configure(&items, c)
+			typed, err := nearcache.New(client, items)
+			if err != nil {
+				return err
+			}
+			n.caches[c] = config.asRead(typed)
 		}
-		n.caches[plain] = n.plain
 		if !n.typedOnly() {
 			if n.goRedis, err = n.attach(f.goRedis()); err != nil {
 				return err
 			}
-		}
-		if n.caches[mirrored], err = nearcache.New(client, nearcache.Config[*item]{Name: classNames[mirrored], Prefix: mirrored.prefix(), Codec: rig.Codec, TTL: longLife}); err != nil {
-			return err
 		}
 		if err := n.openViews(ctx, topologyClasses); err != nil {
 			return err
@@ -285,7 +286,7 @@ func (n *topologyNode) servesFromL1(ctx context.Context) bool {
 		return false
 	}
 	return slices.ContainsFunc(keyNames[plain.first():][:sampledKeys], func(name string) bool {
-		read, err := n.plain.GetItem(ctx, name)
+		read, err := n.caches[plain].GetItem(ctx, name)
 		return err == nil && read.Source == nearcache.FromL1
 	})
 }
@@ -304,7 +305,7 @@ func (f *topologyFleet) read(ctx context.Context, n *topologyNode, stream uint64
 		case stream == 1:
 			key := pick.hot(plain)
 			began := oracle.Now()
-			value, err := n.plain.Get(ctx, keyNames[key], nearcache.MaxStaleness(2*n.Bound))
+			value, err := n.caches[plain].Get(ctx, keyNames[key], nearcache.MaxStaleness(2*n.Bound))
 			n.testify(looser, key, value, err, began, oracle.Now())
 		case stream == 2 && !n.typedOnly():
 			for range 64 {
@@ -315,7 +316,7 @@ func (f *topologyFleet) read(ctx context.Context, n *topologyNode, stream uint64
 			for range 128 {
 				key := pick.hot(plain)
 				began := oracle.Now()
-				value, err := n.plain.Get(ctx, keyNames[key])
+				value, err := n.caches[plain].Get(ctx, keyNames[key])
 				n.testify(usual, key, value, err, began, oracle.Now())
 			}
 		}
@@ -344,7 +345,7 @@ func (f *topologyFleet) byNode(ctx context.Context, n *topologyNode, pick *picke
 		return
 	}
 	for _, write := range f.writers.begin(n.ID, oracle.Change{}, pick.any(plain)) {
-		f.writers.end(write, n.plain.Set(ctx, keyNames[write.Key()], &item{Key: write.Key(), Version: write.Version()}))
+		f.writers.end(write, n.caches[plain].Set(ctx, keyNames[write.Key()], &item{Key: write.Key(), Version: write.Version()}))
 	}
 }
 
@@ -398,7 +399,7 @@ func (n *topologyNode) audit(ctx context.Context, o *oracle.Oracle) error {
 	if err := rig.Together(classCounts[plain], func(key int) error {
 		for {
 			began := oracle.Now()
-			value, err := n.plain.Get(ctx, keyNames[key], nearcache.Fresh())
+			value, err := n.caches[plain].Get(ctx, keyNames[key], nearcache.Fresh())
 			ended := oracle.Now()
 			if err == nil || errors.Is(err, nearcache.ErrNotFound) {
 				judging.Lock()

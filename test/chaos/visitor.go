@@ -27,7 +27,7 @@ type visits struct{ opened, failed, unclean atomic.Uint64 }
 
 var onVisitor = []namedFault{{"node opened and closed", func(ctx context.Context, f *fleet, e event) (func(context.Context) error, error) {
 	config := visitorConfig
-	config.Tracking = f.tracking
+	config.Tracking, config.Overwrites = f.tracking, readersOverwrite(f.seed)
 	config.Wires = f.wires[config.ID].addresses()
 	opening, cancel := context.WithTimeout(ctx, openLimit)
 	defer cancel()

@@ -18,6 +18,7 @@ type Item struct {
 	Key     int
 	Version uint64
 	Made    oracle.Instant
+	Padding []byte // the first dots of a decoded value, so that a shallow copy of an Item shares something
 }
 
 // Encode gives items the sizes of small records.
@@ -47,7 +48,7 @@ func Decode(data []byte) (*Item, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNoItem, err)
 	}
-	return &Item{Key: k, Version: v, Made: oracle.Now()}, nil
+	return &Item{Key: k, Version: v, Made: oracle.Now(), Padding: bytes.Clone(padding[:8])}, nil
 }
 
 // Codec stores items with Encode and Decode.
