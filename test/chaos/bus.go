@@ -189,7 +189,7 @@ func (f *fleet) awaitAnnounced(ctx context.Context) error {
 func (f *fleet) busSummary() (summary string, violations uint64) {
 	counts, groups := f.oracle.Counts(), f.oracle.Groups()
 	var b strings.Builder
-	fmt.Fprintf(&b, "\nreads checked  %d, %d undecided, %.2f%% from L1\n", counts.Reads, counts.Undecided, localShare(groups))
+	fmt.Fprintf(&b, "\nreads checked  %d, %d undecided, %s from L1\n", counts.Reads, counts.Undecided, localShare(groups, f.seed))
 	fmt.Fprintf(&b, "writes         %d acknowledged, %d pending or unknown\n\nfaults\n", f.writers.acknowledged.Load(), f.writers.unknown.Load())
 	for _, kind := range slices.Sorted(maps.Keys(f.faults)) {
 		fmt.Fprintf(&b, "  %-28s %d\n", kind, f.faults[kind].Load())

@@ -109,7 +109,10 @@ func (f *fleet) injected() (n uint64) {
 }
 
 // localShare returns the share of L1 in the reads whose origin is known.
-func localShare(groups []*oracle.Group) float64 {
+func localShare(groups []*oracle.Group, seed uint64) string {
+	if readersOverwrite(seed) {
+		return "an unknown share" // see madeUnknown
+	}
 	var local, remote uint64
 	for _, g := range groups {
 		if g.Demand != oracle.Direct && g.Feature == oracle.Cache {
@@ -117,13 +120,13 @@ func localShare(groups []*oracle.Group) float64 {
 			remote += g.Remote
 		}
 	}
-	return 100 * float64(local) / float64(max(1, local+remote))
+	return fmt.Sprintf("%.2f%%", 100*float64(local)/float64(max(1, local+remote)))
 }
 
 func (f *fleet) progress(elapsed time.Duration) string {
 	counts := f.oracle.Counts()
-	return fmt.Sprintf("%v: %d reads checked (%.0f/s), %.1f%% from L1, %d writes, %d faults, %d violations",
-		elapsed.Round(time.Second), counts.Reads, float64(counts.Reads)/elapsed.Seconds(), localShare(f.oracle.Groups()),
+	return fmt.Sprintf("%v: %d reads checked (%.0f/s), %s from L1, %d writes, %d faults, %d violations",
+		elapsed.Round(time.Second), counts.Reads, float64(counts.Reads)/elapsed.Seconds(), localShare(f.oracle.Groups(), f.seed),
 		f.writers.acknowledged.Load(), f.injected(), f.violations())
 }
 
@@ -143,7 +146,7 @@ func (f *fleet) summary(took time.Duration, seed uint64) string {
 	fmt.Fprintln(&b)
 	line("reads checked", "%d in %v, %.0f/s", counts.Reads, took.Round(time.Second), float64(counts.Reads)/took.Seconds())
 	line("undecided", "%d", counts.Undecided)
-	line("served from L1", "%.2f%%", localShare(groups))
+	line("served from L1", "%s", localShare(groups, seed))
 	line("reads that failed", "%d; longest read %v", failed, slowest.Round(time.Millisecond))
 	line("past every bound", "%d by FailSafe, to readers that were told", failSafe)
 	w := f.writers

@@ -451,7 +451,7 @@ func (f *topologyFleet) summary(took time.Duration) string {
 		failed += n.failedReads.Load()
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "\nreads checked  %d in %v, %d undecided, %d failed, %.2f%% from L1\n", counts.Reads, took.Round(time.Second), counts.Undecided, failed, localShare(groups))
+	fmt.Fprintf(&b, "\nreads checked  %d in %v, %d undecided, %d failed, %s from L1\n", counts.Reads, took.Round(time.Second), counts.Undecided, failed, localShare(groups, f.seed))
 	w := f.writers
 	fmt.Fprintf(&b, "writes         %d acknowledged, %d refused, %d unknown\nfaults\n", w.acknowledged.Load(), w.refused.Load(), w.unknown.Load())
 	for _, fault := range f.faults() {
