@@ -184,6 +184,7 @@ func openTyped(ctx context.Context, a *actor, reader func(*nearcache.Client, *su
 
 func newItems(a *actor, client *nearcache.Client) (*nearcache.Cache[*item], error) {
 	config := nearcache.Config[*item]{Name: "items", Prefix: a.readPrefix(), Codec: rig.Codec, TTL: itemLife}
+	config.ShareValues = true // a hit is recognized by the time at which its item was decoded
 	if a.client.sourced {
 		config.Load = func(_ context.Context, name string) (*item, error) {
 			key := slices.IndexFunc(numbers(0, absentKey), func(key int) bool { return a.drill.keyName(key) == name })
