@@ -120,8 +120,7 @@ func Clone[T comparable](v T) T {
 }
 
 func cloned(v reflect.Value) reflect.Value {
-	own := reflect.New(v.Type()).Elem()
-	own.Set(v)
+	own := pointerToCopy(v).Elem()
 	cloneStrings(own)
 	return own
 }

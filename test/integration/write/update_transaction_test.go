@@ -23,26 +23,20 @@ type (
 		tx *transaction
 	}
 
-	mongoSession    struct{ running bool }
-	oldMongoSession struct{ state *mongoSession }
+	mongoSession struct{}
 
-	xormSession struct {
-		transaction
-		began bool
+	// A nestingTransaction has Begin for savepoints, as that of GoFrame has. A session of xorm has the same methods.
+	nestingTransaction struct{ transaction }
+
+	// A frameworkContext hides its values from whoever does not know their keys, because it has a lock.
+	frameworkContext struct {
+		context.Context
+		_ sync.Mutex
 	}
-
-	// A frameworkContext hides its values from whoever does not know their keys.
-	frameworkContext struct{ context.Context }
 )
 
 func (*mongoSession) AbortTransaction(context.Context) error { return nil }
-func (s *mongoSession) TransactionRunning() bool             { return s.running }
-
-func (*oldMongoSession) AbortTransaction(context.Context) error { return nil }
-func (s *oldMongoSession) ClientSession() *mongoSession         { return s.state }
-
-func (*xormSession) Begin() error   { return nil }
-func (s *xormSession) IsInTx() bool { return s.began }
+func (*nestingTransaction) Begin() error                     { return nil }
 
 func exclaim(row string, _ bool) (string, error) { return row + "!", nil }
 
@@ -77,7 +71,7 @@ func (c updateCase) run(t *testing.T) (cache *nearcache.Cache[string], row strin
 	update := func(ctx context.Context) error {
 		ctx = context.WithValue(ctx, transactionKey{}, c.held)
 		if c.hidden {
-			ctx = frameworkContext{ctx}
+			ctx = &frameworkContext{Context: ctx}
 		}
 		_, err := cache.Update(ctx, lateKey, exclaim)
 		return err
@@ -100,10 +94,9 @@ func TestUpdateInATransactionIsRefusedBeforeItsWrite(t *testing.T) {
 		"in a framework's context":       {held: tx, scoped: true, hidden: true},
 		"a unit of work":                 {held: &unitOfWork{tx}, scoped: true},
 		"a unit of work with a lock":     {held: &lockedUnitOfWork{tx: tx}, scoped: true},
-		"an idle session in a scope":     {held: new(mongoSession), scoped: true},
-		"a busy session of xorm":         {held: &xormSession{began: true}},
-		"a busy session of MongoDB":      {held: &mongoSession{running: true}},
-		"that of an older driver":        {held: &oldMongoSession{&mongoSession{running: true}}},
+		"a session in a scope":           {held: new(mongoSession), scoped: true},
+		"a session without a scope":      {held: new(mongoSession)},
+		"a transaction with Begin":       {held: new(nestingTransaction)},
 		"Store has it from another path": {held: tx, scoped: true, storeIgnoresValues: true},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
@@ -133,9 +126,7 @@ func TestUpdateWhoseStoreCommitsByItselfIsNotRefused(t *testing.T) {
 		"an empty field":                 {held: new(unitOfWork), scoped: true},
 		"an empty field beside a lock":   {held: new(lockedUnitOfWork), scoped: true},
 		"another database's transaction": {held: new(transaction), storeIgnoresValues: true},
-		"an idle session of MongoDB":     {held: new(mongoSession)},
-		"that of an older driver":        {held: &oldMongoSession{new(mongoSession)}},
-		"an idle session of xorm":        {held: new(xormSession)},
+		"a session that Store ignores":   {held: new(mongoSession), storeIgnoresValues: true},
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			cache, row, _, err := c.run(t)
