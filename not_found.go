@@ -70,7 +70,14 @@ func (a *absence) OfLoadMany(cache string, err error, keys []string) (byKey map[
 	if err == nil {
 		return nil, nil
 	}
-	return a.splitByKey(cache, safeError(err), keys)
+	byKey, rest, _ = a.splitByKey(cache, safeError(err), keys)
+	return byKey, rest
+}
+
+// FailsWholeCall reports whether the error of a load of several keys has a failure outside the KeyErrors of those keys.
+func (a *absence) FailsWholeCall(err error, keys []string) bool {
+	_, rest, unnamed := a.splitByKey("", safeError(err), keys)
+	return unnamed && errs.Failure(rest) != nil
 }
 
 // IsOfOneRow reports whether an error of LoadMany matches Config.NotFound, such as sql.ErrNoRows. Such an error may
@@ -161,13 +168,19 @@ func identifiesAbsence(own error) (identifies bool) {
 }
 
 // splitByKey returns the causes of the KeyErrors in the error of LoadMany, and the error for all other keys without a
-// value.
-func (a *absence) splitByKey(cache string, err error, keys []string) (byKey map[string]error, rest error) {
+// value. unnamed means that rest has a failure that names no key, and does not just wrap KeyErrors.
+func (a *absence) splitByKey(
+	cache string, err error, keys []string,
+) (byKey map[string]error, rest error, unnamed bool) {
 	byKey, asked := make(map[string]error), lists.Set(keys)
+	other := func(err error) []error {
+		unnamed = unnamed || errs.Failure(a.unambiguous(err, len(keys))) != nil
+		return []error{err}
+	}
 	var split func(error) (rest []error)
 	split = func(err error) (rest []error) {
 		if !hasKeyError(err) {
-			return []error{err}
+			return other(err)
 		}
 		switch e := err.(type) { //nolint:errorlint // each level of the tree is visited
 		case *KeyError:
@@ -194,14 +207,15 @@ func (a *absence) splitByKey(cache string, err error, keys []string) (byKey map[
 			// Collect the KeyErrors inside a wrapping error. The wrapper may mean that the loader gave up, so the whole
 			// error still applies to the keys without a KeyError.
 			split(e.Unwrap())
+			return []error{err}
 		}
-		return []error{err}
+		return other(err)
 	}
 	others := split(err)
 	if len(others) == 1 {
-		return byKey, a.unambiguous(others[0], len(keys))
+		return byKey, a.unambiguous(others[0], len(keys)), unnamed
 	}
-	return byKey, a.unambiguous(errors.Join(others...), len(keys))
+	return byKey, a.unambiguous(errors.Join(others...), len(keys)), unnamed
 }
 
 func hasKeyError(err error) bool {

@@ -81,8 +81,8 @@ func (r *Runner) invoke(worker context.Context, w *watch, call *Call, job Job) [
 }
 
 // failCutResults fails the results of a function that has returned after the end of its context, and may have taken a
-// cancelled query for the end of its rows. An absence always fails. The values stand if the function reports any
-// failure, so a batch that is too large for its timeout still advances with each try.
+// cancelled query for the end of its rows. An absence always fails. The values stand if the function fails other
+// keys, so a batch that is too large for its timeout still advances with each try.
 func failCutResults(ctx context.Context, results []Result) {
 	cut := fmt.Errorf("the loader returned after its context had ended, so its result may be incomplete: %w",
 		cmp.Or(background.Cause(ctx), context.DeadlineExceeded))

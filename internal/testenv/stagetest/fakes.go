@@ -47,6 +47,8 @@ func (plainErrors) IsOfOneRow(err error) bool      { return errors.Is(err, errs.
 func (plainErrors) IsUndeclaredAbsence(error) bool { return false }
 func (plainErrors) Describe(error) []slog.Attr     { return nil }
 
+func (plainErrors) FailsWholeCall(err error, _ []string) bool { return errs.Failure(err) != nil }
+
 func (plainErrors) OfLoadMany(_ string, err error, _ []string) (map[string]error, error) {
 	return nil, err
 }

@@ -135,8 +135,8 @@ func TestLoadManyThatFailsAltogether(t *testing.T) {
 			if !test.is(err) {
 				t.Errorf("%v", err)
 			}
-			if name == "error" && items["a"] != "loaded" {
-				t.Errorf("what was loaded is not returned: %q", items)
+			if len(items) > 0 {
+				t.Errorf("a value that may be unfinished is returned: %q", items)
 			}
 			if value, ok := Stored(t, server, Prefix+name+"b"); ok {
 				t.Errorf("a lease is left behind: %q", value)

@@ -48,6 +48,9 @@ type Errors interface {
 	// and rest applies to all other keys without a value.
 	OfLoadMany(cache string, err error, keys []string) (byKey map[string]error, rest error)
 
+	// FailsWholeCall reports whether that error has a failure that names none of the keys.
+	FailsWholeCall(err error, keys []string) bool
+
 	// IsUndeclaredAbsence reports whether a failure is a database library's error for a missing row, although the
 	// program has declared no error of its own.
 	IsUndeclaredAbsence(error) bool

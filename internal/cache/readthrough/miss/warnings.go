@@ -14,6 +14,7 @@ type Mistake uint32
 // The mistakes. Each is one bit, because a client may have thousands of caches.
 const (
 	OneRowError       Mistake = 1 << iota // LoadMany returns Config.NotFound for several keys
+	UnnamedFailure                        // LoadMany returns values beside a failure that names no key
 	OtherKeys                             // LoadMany returns none of the requested keys, but others
 	OtherUUID                             // LoadMany returns a UUID in lower case for one in upper case
 	UndeclaredAbsence                     // a loader returns sql.ErrNoRows, and Config.NotFound is nil
