@@ -49,6 +49,18 @@ func TestFailedKeysAreNotAbsent(t *testing.T) {
 	}
 }
 
+func TestLoaderNamesItsFailedKeys(t *testing.T) {
+	answerWith(t, "Ada")
+	if found, err := loadEach(ctx, []string{"a", "b"}); len(found) != 2 || err != nil {
+		t.Errorf("the loader returns %v, %v", found, err)
+	}
+	ended, cancel := context.WithCancel(ctx)
+	cancel()
+	if _, err := loadEach(ended, []string{"a", "b"}); len(failedKeys(err)) != 2 {
+		t.Errorf("after the end of its context, the loader returns %v", err)
+	}
+}
+
 // A oneRow is a database that answers every query with the same row.
 type oneRow struct {
 	database
