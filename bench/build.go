@@ -26,7 +26,7 @@ const (
 var buildLibraries = []sampleservice.Library{
 	sampleservice.Cache,
 	sampleservice.Tagged,
-	sampleservice.Keyed,
+	sampleservice.CacheOf,
 	sampleservice.Derived,
 	sampleservice.Mirror,
 	sampleservice.Aside,

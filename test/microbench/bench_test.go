@@ -69,14 +69,14 @@ func benchClient(b *testing.B) *nearcache.Client {
 }
 
 func benchCache(b *testing.B) (*nearcache.Client, *nearcache.Cache[*benchItem]) {
-	return benchKeyed[string](b)
+	return benchCacheOf[string](b)
 }
 
 func benchConfigOf[K comparable]() nearcache.ConfigOf[K, *benchItem] {
 	return nearcache.ConfigOf[K, *benchItem]{Name: "items", Prefix: "bench:", TTL: time.Hour, Load: loadBenchItem[K]}
 }
 
-func benchKeyed[K comparable](b *testing.B) (*nearcache.Client, *nearcache.CacheOf[K, *benchItem]) {
+func benchCacheOf[K comparable](b *testing.B) (*nearcache.Client, *nearcache.CacheOf[K, *benchItem]) {
 	client := benchClient(b)
 	cache, err := nearcache.New(client, benchConfigOf[K]())
 	testutil.Check(b, err)
@@ -186,7 +186,7 @@ func BenchmarkTaggedGet(b *testing.B) {
 	})
 }
 
-func BenchmarkKeyedTaggedGet(b *testing.B) {
+func BenchmarkTaggedOfGet(b *testing.B) {
 	ctx, client, tags := b.Context(), benchClient(b), []string{"all"}
 	cache, err := nearcache.NewTagged(client, benchConfigOf[benchKey](), func(benchKey) []string { return tags })
 	testutil.Check(b, err)
@@ -196,17 +196,17 @@ func BenchmarkKeyedTaggedGet(b *testing.B) {
 	})
 }
 
-func BenchmarkKeyedGet(b *testing.B) {
-	b.Run("int64", keyedGet(numberKey))
-	b.Run("named", keyedGet(func(i int) benchName { return benchName(stringKey(i)) }))
-	b.Run("struct", keyedGet(structKey))
-	b.Run("escaped", keyedGet(func(i int) benchKey { return benchKey{strings.Repeat("some/path:to", 30), int64(i)} }))
+func BenchmarkCacheOfGet(b *testing.B) {
+	b.Run("int64", typedGet(numberKey))
+	b.Run("named", typedGet(func(i int) benchName { return benchName(stringKey(i)) }))
+	b.Run("struct", typedGet(structKey))
+	b.Run("escaped", typedGet(func(i int) benchKey { return benchKey{strings.Repeat("some/path:to", 30), int64(i)} }))
 }
 
-func keyedGet[K comparable](key func(int) K) func(*testing.B) {
+func typedGet[K comparable](key func(int) K) func(*testing.B) {
 	return func(b *testing.B) {
 		ctx := b.Context()
-		client, cache := benchKeyed[K](b)
+		client, cache := benchCacheOf[K](b)
 		measureHits(b, client, key, func(key K) error {
 			_, err := cache.Get(ctx, key)
 			return err
@@ -214,9 +214,9 @@ func keyedGet[K comparable](key func(int) K) func(*testing.B) {
 	}
 }
 
-func BenchmarkKeyedGetFunc(b *testing.B) {
+func BenchmarkCacheOfGetFunc(b *testing.B) {
 	ctx := b.Context()
-	client, cache := benchKeyed[benchKey](b)
+	client, cache := benchCacheOf[benchKey](b)
 	measureHits(b, client, structKey, func(key benchKey) error {
 		_, err := cache.GetFunc(ctx, key, loadBenchItem[benchKey])
 		return err
@@ -253,15 +253,15 @@ func BenchmarkGetManyFunc(b *testing.B) {
 	})
 }
 
-func BenchmarkKeyedGetMany(b *testing.B) {
-	b.Run("int64", keyedGetMany(numberKey))
-	b.Run("struct", keyedGetMany(structKey))
+func BenchmarkCacheOfGetMany(b *testing.B) {
+	b.Run("int64", typedGetMany(numberKey))
+	b.Run("struct", typedGetMany(structKey))
 }
 
-func keyedGetMany[K comparable](key func(int) K) func(*testing.B) {
+func typedGetMany[K comparable](key func(int) K) func(*testing.B) {
 	return func(b *testing.B) {
 		ctx := b.Context()
-		client, cache := benchKeyed[K](b)
+		client, cache := benchCacheOf[K](b)
 		measureHits(b, client, batchOf(key), func(keys []K) error {
 			_, err := cache.GetMany(ctx, keys)
 			return err

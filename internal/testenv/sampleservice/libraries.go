@@ -49,8 +49,8 @@ var (
 		Get:     "c.$T.Get(ctx, key)",
 		Delete:  "err = c.$T.Delete(r.Context(), key)",
 	}
-	Keyed = Library{
-		ID:      "keyed",
+	CacheOf = Library{
+		ID:      "cacheof",
 		Name:    "nearcache.CacheOf",
 		Imports: []string{rueidis, root},
 		Connect: connect,

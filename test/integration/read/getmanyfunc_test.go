@@ -46,7 +46,7 @@ var funcCaches = map[string]openFuncCache{
 		config.Name = "test"
 		return NewTagged(t, client, config)
 	},
-	"Keyed": func(t *testing.T, client *nearcache.Client, config nearcache.Config[string]) funcCache {
+	"CacheOf": func(t *testing.T, client *nearcache.Client, config nearcache.Config[string]) funcCache {
 		return NewTyped(t, client, config)
 	},
 }

@@ -62,7 +62,7 @@ func testOptions(t *testing.T, wanted func(set, all int) bool) {
 		{"failsafe", func(c *nearcache.Config[string], _ *WriteThrough) { c.FailSafe.MaxAge = time.Hour }},
 		{"clone", func(c *nearcache.Config[string], _ *WriteThrough) { c.Clone = strings.Clone }},
 		{"through", func(c *nearcache.Config[string], db *WriteThrough) { c.Store, c.Remove = db.Store, db.Remove }},
-		{"limit, reheat, shadow", func(c *nearcache.Config[string], _ *WriteThrough) {
+		{"limit, refresh, shadow", func(c *nearcache.Config[string], _ *WriteThrough) {
 			c.MaxValueBytes, c.RefreshInvalidated, c.Shadow = 100, 100, nearcache.Shadow{SampleRate: 1}
 			c.DetachedRefresh = true
 		}},

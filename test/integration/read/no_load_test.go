@@ -44,9 +44,9 @@ func TestNoLoadReturnsOnlyWhatIsCached(t *testing.T) {
 	t.Parallel()
 	type config = nearcache.Config[string]
 	for name, open := range map[string]func(*testing.T, *nearcache.Client, config) looker{
-		"Cache":  func(t *testing.T, client *nearcache.Client, c config) looker { return NewCache(t, client, c) },
-		"Tagged": func(t *testing.T, client *nearcache.Client, c config) looker { return NewTagged(t, client, c) },
-		"Keyed":  func(t *testing.T, client *nearcache.Client, c config) looker { return NewTyped(t, client, c) },
+		"Cache":   func(t *testing.T, client *nearcache.Client, c config) looker { return NewCache(t, client, c) },
+		"Tagged":  func(t *testing.T, client *nearcache.Client, c config) looker { return NewTagged(t, client, c) },
+		"CacheOf": func(t *testing.T, client *nearcache.Client, c config) looker { return NewTyped(t, client, c) },
 	} {
 		RunVirtual(t, name, func(t *testing.T) {
 			server, source := StartMemory(t), NewSource(map[string]string{"a": "A", "b": "B"})

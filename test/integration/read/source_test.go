@@ -51,9 +51,9 @@ type itemCache interface {
 func onItemReaders(t *testing.T, test func(*testing.T, itemOpener)) {
 	type config = nearcache.Config[string]
 	for name, open := range map[string]func(*testing.T, *nearcache.Client, config) itemCache{
-		"Cache":  func(t *testing.T, n *nearcache.Client, c config) itemCache { return NewCache(t, n, c) },
-		"Tagged": func(t *testing.T, n *nearcache.Client, c config) itemCache { return NewTagged(t, n, c) },
-		"Keyed":  func(t *testing.T, n *nearcache.Client, c config) itemCache { return NewTyped(t, n, c) },
+		"Cache":   func(t *testing.T, n *nearcache.Client, c config) itemCache { return NewCache(t, n, c) },
+		"Tagged":  func(t *testing.T, n *nearcache.Client, c config) itemCache { return NewTagged(t, n, c) },
+		"CacheOf": func(t *testing.T, n *nearcache.Client, c config) itemCache { return NewTyped(t, n, c) },
 	} {
 		RunVirtual(t, name+".GetItem", func(t *testing.T) {
 			test(t, func(t *testing.T, client *nearcache.Client, c config) itemReader {

@@ -23,7 +23,7 @@ func (c *caseless) UnmarshalText(text []byte) error {
 	return nil
 }
 
-func TestKeyedGetManyGivesEachKeyItsItem(t *testing.T) {
+func TestCacheOfGetManyGivesEachKeyItsItem(t *testing.T) {
 	errBroken := errors.New("broken")
 	config := nearcache.ConfigOf[caseless, string]{
 		Load: func(_ context.Context, key caseless) (string, error) {
@@ -66,7 +66,7 @@ func TestKeyedGetManyGivesEachKeyItsItem(t *testing.T) {
 	}
 }
 
-func TestKeyedGetManyClonesARepeatedKeyOnce(t *testing.T) {
+func TestCacheOfGetManyClonesARepeatedKeyOnce(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		clones := 0
 		config := nearcache.Config[string]{Load: Always("v"), Clone: func(value string) string {

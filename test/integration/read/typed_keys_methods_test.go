@@ -90,35 +90,35 @@ func (p *positive) UnmarshalText(text []byte) error {
 }
 
 // errorsOfEachCall calls each method that takes a key. It returns their errors by name.
-func errorsOfEachCall(ctx context.Context, keyed *nearcache.CacheOf[positive, string], key positive) map[string]error {
+func errorsOfEachCall(ctx context.Context, cache *nearcache.CacheOf[positive, string], key positive) map[string]error {
 	load := func(context.Context, positive) (string, error) { return "v", nil }
 	loadMany := func(context.Context, []positive) (map[positive]string, error) { return nil, nil }
 	errorOf := func(_ any, err error) error { return err }
 	return map[string]error{
-		"Key":         errorOf(keyed.Key(key)),
-		"Get":         errorOf(keyed.Get(ctx, key)),
-		"GetMany":     errorOf(keyed.GetMany(ctx, []positive{key})),
-		"Set":         keyed.Set(ctx, key, "v"),
-		"Delete":      keyed.Delete(ctx, key),
-		"Invalidate":  keyed.Invalidate(ctx, key),
-		"GetFunc":     errorOf(keyed.GetFunc(ctx, key, load)),
-		"GetItem":     errorOf(keyed.GetItem(ctx, key)),
-		"GetItemFunc": errorOf(keyed.GetItemFunc(ctx, key, load)),
-		"GetManyFunc": errorOf(keyed.GetManyFunc(ctx, []positive{key}, loadMany)),
-		"Warm":        keyed.Warm(ctx, slices.Values([]positive{key, 7}), nearcache.BulkOptions{}),
-		"SetMany":     keyed.SetMany(ctx, map[positive]string{key: "v", 8: "v"}),
-		"Update":      errorOf(keyed.Update(ctx, key, func(string, bool) (string, error) { return "v", nil })),
-		"Touch":       keyed.Touch(ctx, key),
-		"DeleteMany":  keyed.DeleteMany(ctx, []positive{key}),
-		"Explain":     keyed.Explain(ctx, key).Remote.Err,
+		"Key":         errorOf(cache.Key(key)),
+		"Get":         errorOf(cache.Get(ctx, key)),
+		"GetMany":     errorOf(cache.GetMany(ctx, []positive{key})),
+		"Set":         cache.Set(ctx, key, "v"),
+		"Delete":      cache.Delete(ctx, key),
+		"Invalidate":  cache.Invalidate(ctx, key),
+		"GetFunc":     errorOf(cache.GetFunc(ctx, key, load)),
+		"GetItem":     errorOf(cache.GetItem(ctx, key)),
+		"GetItemFunc": errorOf(cache.GetItemFunc(ctx, key, load)),
+		"GetManyFunc": errorOf(cache.GetManyFunc(ctx, []positive{key}, loadMany)),
+		"Warm":        cache.Warm(ctx, slices.Values([]positive{key, 7}), nearcache.BulkOptions{}),
+		"SetMany":     cache.SetMany(ctx, map[positive]string{key: "v", 8: "v"}),
+		"Update":      errorOf(cache.Update(ctx, key, func(string, bool) (string, error) { return "v", nil })),
+		"Touch":       cache.Touch(ctx, key),
+		"DeleteMany":  cache.DeleteMany(ctx, []positive{key}),
+		"Explain":     cache.Explain(ctx, key).Remote.Err,
 	}
 }
 
-func TestKeyedRefusesAKeyThatItCannotEncode(t *testing.T) {
+func TestCacheOfRefusesAKeyThatItCannotEncode(t *testing.T) {
 	Virtual(t, func(t *testing.T) {
 		server := StartMemory(t)
-		keyed := NewCache(t, Open(t, OptionsFor(server)), cachetest.WithKeys[positive](nearcache.Config[string]{Load: Always("v")}))
-		for method, err := range errorsOfEachCall(t.Context(), keyed, -1) {
+		cache := NewCache(t, Open(t, OptionsFor(server)), cachetest.WithKeys[positive](nearcache.Config[string]{Load: Always("v")}))
+		for method, err := range errorsOfEachCall(t.Context(), cache, -1) {
 			if !errors.Is(err, nearcache.ErrInvalidKey) {
 				t.Errorf("%s: %v", method, err)
 			}

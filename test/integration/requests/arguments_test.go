@@ -171,9 +171,9 @@ func writeThroughCalls(t *testing.T, client *nearcache.Client) callTable {
 
 type namedKey string
 
-func keyedCalls(t *testing.T, client *nearcache.Client) callTable {
-	keyed := NewCache(t, client, cachetest.WithKeys[namedKey](bytesConfig(t)))
-	return itemCalls(t, keyed, func(key string) namedKey { return namedKey(key) })
+func typedKeyCalls(t *testing.T, client *nearcache.Client) callTable {
+	cache := NewCache(t, client, cachetest.WithKeys[namedKey](bytesConfig(t)))
+	return itemCalls(t, cache, func(key string) namedKey { return namedKey(key) })
 }
 
 func taggedCalls(t *testing.T, client *nearcache.Client) callTable {
@@ -309,7 +309,7 @@ func TestArgumentsMayBeOverwrittenAfterTheCall(t *testing.T) {
 		},
 	}
 	for kind, callsOf := range map[string]func(*testing.T, *nearcache.Client) callTable{
-		"typed": typedCalls, "write-through": writeThroughCalls, "keyed": keyedCalls, "tagged": taggedCalls,
+		"typed": typedCalls, "write-through": writeThroughCalls, "typed keys": typedKeyCalls, "tagged": taggedCalls,
 		"client": clientCalls, "rueidis": rueidisCalls, "bus": busCalls,
 	} {
 		for faultName, fault := range faults {

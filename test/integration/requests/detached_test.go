@@ -76,7 +76,7 @@ var openers = map[string]func(*testing.T, *nearcache.Client, nearcache.Config[st
 	"GetFunc": func(t *testing.T, client *nearcache.Client, config nearcache.Config[string]) getter {
 		return byGetFunc{NewCache(t, client, config), config.Load}
 	},
-	"Keyed": func(t *testing.T, client *nearcache.Client, config nearcache.Config[string]) getter {
+	"CacheOf": func(t *testing.T, client *nearcache.Client, config nearcache.Config[string]) getter {
 		return NewTyped(t, client, config)
 	},
 	"Tagged": func(t *testing.T, client *nearcache.Client, config nearcache.Config[string]) getter {

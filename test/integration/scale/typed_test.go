@@ -200,10 +200,10 @@ func TestTyped(t *testing.T) {
 	}
 }
 
-func TestKeyed(t *testing.T) {
+func TestCacheOf(t *testing.T) {
 	type id struct{ Tenant, Number int }
 	compare(t, *smallSize, func(r *run) {
-		keyed := NewCache(r.T, Open(r.T, r.options()), nearcache.ConfigOf[id, int]{
+		cache := NewCache(r.T, Open(r.T, r.options()), nearcache.ConfigOf[id, int]{
 			LoadMany: func(_ context.Context, ids []id) (map[id]int, error) {
 				r.loads.Add(uint64(len(ids)))
 				found := make(map[id]int)
@@ -218,10 +218,10 @@ func TestKeyed(t *testing.T) {
 			ids = append(ids, id{n / 10, n})
 		}
 		r.step("GetMany", func() error {
-			found, err := keyed.GetMany(r.Context(), ids)
+			found, err := cache.GetMany(r.Context(), ids)
 			return errors.Join(err, want("items", len(found), len(ids)))
 		}, r.loaded(len(ids)))
-		r.step("Invalidate", func() error { return keyed.Invalidate(r.Context(), ids...) }, func() error {
+		r.step("Invalidate", func() error { return cache.Invalidate(r.Context(), ids...) }, func() error {
 			return want("keys in Redis", r.redis("DBSIZE").(int), 0)
 		})
 	})
