@@ -26,6 +26,16 @@ func ForReader[V any](copier *deepcopy.Copier, item Item) V {
 	return deepcopy.Copy(copier, erased.As[V](item.Value))
 }
 
+// MapForReader is ForReader for a batch that was collected in a map, which saves its hits four allocations. It replaces
+// the values in place. copier must not decode, because such a map lacks the bytes.
+func MapForReader[V any](copier *deepcopy.Copier, items map[string]V) {
+	if copier != nil {
+		for key, shared := range items {
+			items[key] = deepcopy.Copy(copier, shared)
+		}
+	}
+}
+
 func decodeAgain(copier *deepcopy.Copier, item Item) erased.Value {
 	if item.Hit != nil {
 		return copier.Decode(withBytes{}.Of(item.Hit))
