@@ -45,6 +45,17 @@ var batchCalls = map[string]func(*testing.T, *nearcache.Client, rowsLoader) rows
 		cache := NewTyped(t, client, nearcache.Config[string]{LoadMany: load})
 		return func(keys ...string) (map[string]string, error) { return cache.GetMany(t.Context(), keys) }
 	},
+	"FindMany": func(t *testing.T, client *nearcache.Client, load rowsLoader) rowsReader {
+		byID := func(_ context.Context, id string) (string, error) { return id, nil }
+		items := NewCache(t, client, nearcache.Config[string]{Load: byID})
+		index, err := nearcache.NewIndex(client, items, nearcache.IndexConfig[string, string, string]{
+			Prefix: Prefix + "name:", FindMany: load,
+			Find: func(context.Context, string) (string, string, error) { return "", "", errBadRow },
+			Keys: func(item string) []string { return []string{strings.TrimPrefix(item, "half of ")} },
+		})
+		Check(t, err)
+		return func(keys ...string) (map[string]string, error) { return index.GetMany(t.Context(), keys) }
+	},
 }
 
 // forEachBatchCall runs a test with each way. open makes a node, and all nodes share the log.
@@ -199,6 +210,23 @@ func TestErrorThatNamesItsKeysDiscardsNothing(t *testing.T) {
 			})
 		})
 	}
+}
+
+// An index asks again for the keys without a row. That call's failure says nothing about the rows of the first.
+func TestFailedSecondCallOfFindManyDiscardsNothing(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		var calls atomic.Int64
+		read := batchCalls["FindMany"](t, Open(t, OptionsFor(StartMemory(t))),
+			func(context.Context, []string) (map[string]string, error) {
+				if calls.Add(1) > 1 {
+					return nil, errBadRow
+				}
+				return map[string]string{"a": "a"}, nil
+			})
+		if found, err := read("a", "b"); found["a"] != "a" || !errors.Is(err, errBadRow) {
+			t.Errorf("the read has returned %v, %v", found, err)
+		}
+	})
 }
 
 // These calls pass LoadMany a single key, or have no reader that could get its error.
