@@ -98,7 +98,7 @@ func wantNoKey[K comparable](t *testing.T, words ...string) {
 	Mentions(t, err, words...)
 }
 
-func TestKeyed(t *testing.T) {
+func TestCacheOf(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Config{})
 	client := Open(t, OptionsFor(server))
@@ -152,7 +152,7 @@ func TestTextThatIsNoKeyReachesNoFunction(t *testing.T) {
 }
 
 // Tags are made of a typed key, too.
-func TestKeyedTagged(t *testing.T) {
+func TestTaggedOf(t *testing.T) {
 	t.Parallel()
 	bus, err := broadcast.New(broadcast.Options{Transport: broadcast.NewNetwork(broadcast.NetworkOptions{}).Transport()})
 	Check(t, err)
