@@ -133,7 +133,7 @@ func checkUnconfirmed(h *history, r *read) string {
 }
 
 func checkOwnValue(_ *history, r *read) string {
-	if r.found && r.value.wasRead {
+	if r.found && r.value.WasRead {
 		return "another reader has overwritten that value"
 	}
 	return ""

@@ -227,7 +227,7 @@ var mutants = map[string]mutant{
 		func(h *history, _ []*read) { h.options.MaxStaleness = time.Second },
 	},
 	"readers get their own values": {
-		repeated(0, "readers overwrite"), func(_ *history, reads []*read) { reads[1].value.wasRead = true },
+		repeated(0, "readers overwrite"), func(_ *history, reads []*read) { reads[1].value.WasRead = true },
 	},
 	"readers get clones": {repeated(0, "Clone"), func(_ *history, reads []*read) { reads[1].value.Copy = false }},
 

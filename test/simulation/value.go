@@ -42,13 +42,13 @@ type value struct {
 	// the cache copies it. With binaryCodec, the cache decodes each reader's value.
 	Read *bool
 
-	wasRead bool `nearcache:"-"` // another reader had set Read
+	WasRead bool `json:",omitempty"` // another reader had set Read
 }
 
 // take returns the record of a value that a cache has returned. The reader may then overwrite that value.
 func (s *settings) take(v value) value {
 	if v.Read != nil {
-		v.wasRead = *v.Read
+		v.WasRead = *v.Read
 		if s.overwrites {
 			*v.Read = true
 		}
