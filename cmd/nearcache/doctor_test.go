@@ -528,6 +528,8 @@ func TestDoctorAdvisesOnCertificates(t *testing.T) {
 	}
 }
 
+// Valkey 9.2 removes the registrations of closed connections in the background, at times that a test cannot choose. So
+// these readers stay connected, and only end their tracking. INFO then shows the same as after a close.
 func TestDoctorCountsTheReadersOfClosedConnections(t *testing.T) {
 	s, _ := start(t, redistest.Config{})
 	for range 20 {
@@ -535,8 +537,11 @@ func TestDoctorCountsTheReadersOfClosedConnections(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		t.Cleanup(reader.Close)
 		reader.DoCache(bounded(t), reader.B().Get().Key("a").Cache(), time.Minute)
-		reader.Close()
+		if err := reader.Do(bounded(t), reader.B().ClientTracking().Off().Build()).Error(); err != nil {
+			t.Fatal(err)
+		}
 	}
 	_, out, _ := called(t, bounded(t), nil, "doctor", "redis://"+s.Addr())
 	says(t, out, "20 registrations (tracking_total_items)", "1.2 kB", "closed connections")
