@@ -221,3 +221,56 @@ func TestKeyErrorsOfAnIndexNameSecondKeys(t *testing.T) {
 		Check(t, n.client.WaitPending(ctx))
 	})
 }
+
+// The batch has cached and uncached hints, another spelling and an unknown key, and repeats each.
+func TestIndexGetManyReadsAndCopiesARepeatedKeyOnce(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		ctx, clones := t.Context(), 0
+		config := nearcache.Config[string]{Clone: func(row string) string { clones++; return row }}
+		n := openIndexed(t, OptionsFor(StartMemory(t)), config, false)
+		n.want(ctx, "ada", "1 ada")
+		n.want(ctx, "ADA", "1 ada")
+		Fence(t, n.client)
+		n.want(ctx, "ada", "1 ada")
+		n.want(ctx, "ADA", "1 ada")
+		n.db.takeFinds()
+
+		clones = 0
+		addresses := []string{"eve", "bob", "ada", "ADA"}
+		n.wantMany(map[string]string{"ada": "1 ada", "ADA": "1 ada", "bob": "2 bob"}, slices.Repeat(addresses, 2)...)
+		n.wantFinds(3)
+		if clones != 3 {
+			t.Errorf("three results have taken %d calls of Clone", clones)
+		}
+
+		Check(t, n.items.Invalidate(ctx, "1"))
+		n.db.locked(func() { n.db.failure = errors.New("the database is down") })
+		rows, err := n.GetMany(ctx, []string{"ada", "bob", "ada"})
+		if len(rows) != 1 || rows["bob"] != "2 bob" || strings.Count(fmt.Sprint(err), "is down") != 1 {
+			t.Errorf("got %v, %v; want bob's row and one failure", rows, err)
+		}
+	})
+}
+
+func TestIndexGetManyOfHitsAllocatesNothingPerKey(t *testing.T) {
+	VirtualAlone(t, func(t *testing.T) {
+		ctx, n := t.Context(), openPlainIndexed(t, StartMemory(t))
+		addresses, listed := Numbered("user", 100), make(map[string][]string)
+		for _, address := range addresses {
+			n.db.set(address, address)
+			listed[address+" "+address] = []string{address}
+		}
+		n = n.reopen(func(c *indexConfig) { c.Keys = func(row string) []string { return listed[row] } })
+		read := func() {
+			if rows, err := n.GetMany(ctx, addresses); len(rows) != len(addresses) {
+				t.Fatalf("got %d rows, %v", len(rows), err)
+			}
+		}
+		read()
+		Fence(t, n.client)
+		read()
+		if allocations := testing.AllocsPerRun(10, read); allocations > 25 {
+			t.Errorf("100 hits make %v allocations", allocations)
+		}
+	})
+}
