@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"strings"
+	"sync"
 	"testing"
 
 	. "github.com/go-nearcache/nearcache/internal/testenv/harness"
@@ -39,7 +40,7 @@ func TestIndexWithLowerCaseKeysFindsAMixedCaseRow(t *testing.T) {
 					}
 				})
 				n.want(ctx, address, row)
-				if finds := n.db.takeFinds(); finds != 1 {
+				if finds := n.db.takeFinds(); finds != 1+min(wantFinds, 1) { // a lookalike needs a Find after the load
 					t.Errorf("the first read has called Find %d times", finds)
 				}
 
@@ -91,4 +92,47 @@ func TestIndexKeepsCodesApartThatDifferInCase(t *testing.T) {
 			n.want(ctx, "aB3", "")
 		})
 	}
+}
+
+// The rows exchange their codes between Find and the load. Row 1 then looks as if Keys had lowercased its code.
+func TestIndexReturnsNoRowWhoseCodeChangesItsCaseDuringTheRead(t *testing.T) {
+	t.Parallel()
+	for _, isBatch := range []bool{false, true} {
+		RunVirtual(t, map[bool]string{false: "Get", true: "GetMany"}[isBatch], func(t *testing.T) {
+			var once sync.Once
+			n := openPlainIndexed(t, StartMemory(t))
+			n.db.set("1", "aB3")
+			n.db.set("2", "ab3")
+			n = n.reopen(func(c *indexConfig) {
+				c.Find = func(ctx context.Context, code string) (string, string, error) {
+					defer once.Do(func() {
+						n.db.set("1", "ab3")
+						n.db.set("2", "aB3")
+					})
+					return n.db.findExactly(ctx, code)
+				}
+			})
+			if isBatch {
+				n.wantMany(map[string]string{"aB3": "2 aB3"})
+			} else {
+				n.want(t.Context(), "aB3", "2 aB3")
+			}
+		})
+	}
+}
+
+// Redis is down, so L1 keeps row 1 for a while after it has changed from "ab3" to "aB3".
+func TestIndexTakesNoStaleKeyForALookalike(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		server := StartMemory(t)
+		n := openPlainIndexed(t, server)
+		n = n.reopen(func(c *indexConfig) { c.Find = n.db.findExactly })
+		n.db.set("1", "ab3")
+		server.Kill()
+		AwaitDown(t, n.client)
+		Want(t, n.items, "1", "1 ab3")
+		n.db.set("1", "aB3")
+		Want(t, n.items, "1", "1 ab3")
+		n.want(t.Context(), "aB3", "1 aB3")
+	})
 }
