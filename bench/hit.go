@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	sharedName = "nearcache with ShareValues"
-	flatName   = "nearcache, a struct without references"
+	decodedDoCache = "rueidis DoCache + JSON" // a hit of rueidisaside
+	sharedName     = "nearcache with ShareValues"
+	flatName       = "nearcache, a struct without references"
 )
 
 // hitSuite measures hits. With -baseline, it only compares them with those of that build.
@@ -153,7 +154,7 @@ func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, err
 				}
 			}
 		}},
-		{"rueidis DoCache + JSON", func(worker, count int) {
+		{decodedDoCache, func(worker, count int) {
 			for i := range count {
 				var p product
 				if err := read((i + worker*n/2) & (n - 1)).DecodeJSON(&p); err != nil {
@@ -185,7 +186,7 @@ func hits(ctx context.Context, server *redistest.Server, rounds int) ([]row, err
 		rows = append(rows, row{what: "  " + c.name, figure: fmt.Sprintf("%s, two goroutines %s", thousandths(one[c.name]), thousandths(two[c.name]))})
 	}
 	against := func(name string) spread { return pairedSpread(turns[sharedName], turns[name]) }
-	againstTTL, decoding := against("ristretto with TTL"), pairedSpread(turns["rueidis DoCache + JSON"], turns[nearName])
+	againstTTL, decoding := against("ristretto with TTL"), pairedSpread(turns[decodedDoCache], turns[nearName])
 	scaling := ratio(two[sharedName], shared)
 	copyObjects, sharedObjects, flatObjects := allocations(contenders[0]), allocations(contenders[1]), allocations(contenders[2])
 	return append(rows[1:],

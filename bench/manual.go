@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/go-nearcache/nearcache/internal/testenv/measure"
 )
@@ -19,7 +18,7 @@ var excerpts = []struct {
 	file, name string
 	text       func(*quoter) string
 }{
-	{readmeFile, "staleness and speed", (*quoter).stalenessAndSpeed},
+	{readmeFile, "speed", (*quoter).speed},
 	{"../docs/adopting.md", "build", (*quoter).build},
 	{"../docs/modes.md", "scale", (*quoter).scale},
 	{"../docs/values.md", "decoding", (*quoter).decoding},
@@ -107,87 +106,35 @@ func (q *quoter) number(figure string) float64 {
 	return n
 }
 
-// stalenessAndSpeed quotes three figures, and then the cases in which nearcache does not win.
-func (q *quoter) stalenessAndSpeed() string {
-	return q.hit() + q.fixedRate() + q.staleReads() + "\n" + q.weakCases()
-}
-
-// hit quotes the suite hit.
-func (q *quoter) hit() string {
-	const format = "- [A hit in L1](bench/RESULTS.md#hit) takes **%.0f ns**, with the reader's own copy of a small struct " +
-		"and its slice. With `ShareValues`, it takes %.0f ns and allocates nothing.\n"
-	return fmt.Sprintf(format, q.number(q.result("hit", nearName)), q.number(q.result("hit", sharedName)))
-}
-
-// fixedRate quotes the suite rate for its lowest share of writes.
-func (q *quoter) fixedRate() string {
-	const format = "- [A service with %v](bench/RESULTS.md#rate) needs **%s the CPU time** of plain cache-aside " +
-		"(`GET`, query, `SET`).\n"
-	return fmt.Sprintf(format, rateScenarios[0], q.rateAgainstPlain(rateScenarios[0]))
-}
-
-func (q *quoter) staleReads() string {
-	const format = "- [Under full load](bench/RESULTS.md#writes), the stalest read came **%.1f ms** " +
-		"after its invalidation.\n"
-	return fmt.Sprintf(format, 1000*q.stalest([]string{"0.1 % writes", "10 % writes"}).Seconds())
-}
-
-// weakCases quotes the scenarios of the suites rate and tail that have the most writes.
-func (q *quoter) weakCases() string {
-	const format = "Two workloads gain little, or cost more. With %v, nearcache needs %s the CPU time of cache-aside. " +
-		"If [most batches include a key that is not in memory](bench/RESULTS.md#tail), it needs %s, " +
-		"and rueidisaside %s. With larger values, nearcache needs %s (2 KB instead of %d bytes).\n"
-	manyWrites := rateScenarios[len(rateScenarios)-1]
-	return fmt.Sprintf(format, manyWrites, q.rateAgainstPlain(manyWrites),
-		q.tailAgainstPlain(smallBatches, nearName), q.tailAgainstPlain(smallBatches, asideName),
-		q.tailAgainstPlain(largeBatches, nearName), smallBatches.values.bytes)
-}
-
-// rateAgainstPlain returns nearcache's CPU time as a multiple of plain cache-aside's. The suite has the inverse.
-func (q *quoter) rateAgainstPlain(s rateScenario) string {
-	if q.results[rateSuite] == notMeasured {
-		return noFigure
+// speed quotes the suites hit, rate and tail.
+func (q *quoter) speed() string {
+	fewWrites, manyWrites := rateScenarios[0], rateScenarios[len(rateScenarios)-1]
+	nanoseconds := func(contender string) string { return fmt.Sprintf("%.0f ns", q.number(q.result("hit", contender))) }
+	t := table{
+		{"", nearName, asideName, plainName},
+		{"[A hit](bench/RESULTS.md#hit) on a struct with a slice", nanoseconds(nearName), nanoseconds(decodedDoCache), "a round trip"},
+		{"The same with `ShareValues`", nanoseconds(sharedName), "", ""},
+		q.cpuTimes(fmt.Sprintf("[CPU time of a request](bench/RESULTS.md#rate), with %v", fewWrites), rateSuite, fewWrites),
+		q.cpuTimes(fmt.Sprintf("The same with %v", manyWrites), rateSuite, manyWrites),
+		q.cpuTimes("The same for [batches from millions of keys](bench/RESULTS.md#tail)", tailSuite, smallBatches),
 	}
-	return fmt.Sprintf("%.1f×", 1/q.ratio(rateSuite, s.ratioRow(plainName))) + q.shortfalls(rateSuite, s)
+	return t.markdown()
 }
 
-// tailAgainstPlain returns a library's CPU time as a multiple of plain cache-aside's.
-func (q *quoter) tailAgainstPlain(s tailScenario, library string) string {
-	if q.results[tailSuite] == notMeasured {
-		return noFigure
-	}
-	return fmt.Sprintf("%.1f×", q.ratio(tailSuite, s.ratioRow(library))) + q.shortfalls(tailSuite, s)
-}
-
-// ratio returns the median of a ratio.
-func (q *quoter) ratio(suite, measurement string) float64 {
-	middle, _, _ := strings.Cut(q.result(suite, measurement), "×")
-	return q.number(middle)
-}
-
-// shortfalls marks a figure whose scenario has overloaded the machine.
-func (q *quoter) shortfalls(suite string, scenario fmt.Stringer) (marks string) {
+// cpuTimes returns a row with each library's CPU time. It marks a figure whose scenario has overloaded the machine.
+func (q *quoter) cpuTimes(title, suite string, scenario fmt.Stringer) []string {
+	cells := []string{title}
 	for _, name := range []string{nearName, asideName, plainName} {
-		if shortfall := q.cell(suite, scenario.String(), name, shortfallColumn); shortfall != noShortfall {
-			marks += fmt.Sprintf(" (%s: %s)", name, shortfall)
+		cell := q.cell(suite, scenario.String(), name, serviceCPUColumn)
+		if cell != noFigure {
+			cell = fmt.Sprintf("%.0f µs", q.number(cell))
+			if shortfall := q.cell(suite, scenario.String(), name, shortfallColumn); shortfall != noShortfall {
+				cell += " (" + shortfall + ")"
+			}
 		}
+		cells = append(cells, cell)
 	}
-	return marks
-}
-
-const defaultBound = time.Second // of MaxStaleness
-
-// stalest returns the age of nearcache's stalest read in some scenarios of writes. An age beyond the bound is an error.
-func (q *quoter) stalest(scenarios []string) (stalest time.Duration) {
-	for _, s := range scenarios {
-		age, err := time.ParseDuration(q.cell("writes", s, nearName, "stalest"))
-		q.err = errors.Join(q.err, err)
-		stalest = max(stalest, age)
-	}
-	if stalest > defaultBound {
-		q.err = errors.Join(q.err, fmt.Errorf("a read was stale for %v, beyond the bound of %v", stalest, defaultBound))
-	}
-	return stalest
+	return cells
 }
 
 // build quotes the services with one cached type, whose rows come first.

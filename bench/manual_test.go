@@ -27,7 +27,7 @@ func recorded(t *testing.T, turns ...rateResult) (results, report) {
 func quoteSpeed(t *testing.T, sections results) string {
 	t.Helper()
 	q := &quoter{results: sections}
-	text := q.stalenessAndSpeed() + q.provenance()
+	text := q.speed() + q.provenance()
 	if q.err != nil {
 		t.Fatal(q.err)
 	}

@@ -25,7 +25,7 @@ type rateColumn struct {
 }
 
 var rateColumns = []rateColumn{
-	{"service's CPU, µs", 0, rateResult.serviceMicros},
+	{serviceCPUColumn, 0, rateResult.serviceMicros},
 	{"Redis's CPU, µs", 0, func(r rateResult) float64 { return micros(r.RedisCPU) / r.Requests }},
 	{"p50, µs", 0, func(r rateResult) float64 { return micros(r.P50) }},
 	{"p99, ms", 1, func(r rateResult) float64 { return micros(r.P99) / 1000 }},
@@ -37,8 +37,9 @@ func (r rateResult) serviceMicros() float64 { return micros(r.ServiceCPU) / r.Re
 func micros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
 
 const (
-	shortfallColumn = "shortfall"
-	noShortfall     = "none"
+	serviceCPUColumn = "service's CPU, µs"
+	shortfallColumn  = "shortfall"
+	noShortfall      = "none"
 )
 
 // rateResults are the turns of one contender in one scenario.

@@ -51,6 +51,7 @@ var writingBlocks = []writingBlock{
 	{"docs/adopting.md", "func userChanged(", []string{"oldChannel"}, onFiles, ""},
 
 	// These blocks are not the write path of a service.
+	{page: "README.md", marker: "users.Get(ctx, 42)"},       // it has no write of a row; TestPrograms runs it
 	{page: "README.md", marker: "func main("},               // its database is a local variable; TestPrograms runs it
 	{page: "docs/postgres.md", marker: "postgres.Install("}, // a migration; source/postgres tests the relay's faults
 }

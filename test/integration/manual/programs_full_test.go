@@ -162,7 +162,7 @@ func TestPrograms(t *testing.T) {
 	if len(programs) < 2 {
 		t.Fatalf("found %d programs, but the README and testing.md have one each", len(programs))
 	}
-	programs = append(programs, readmeMessage(t))
+	programs = append(programs, readmeOpening(t), readmeMessage(t))
 	module, commands := newModule(t), []string{}
 	for _, p := range programs {
 		address := redistest.Start(t, redistest.Config{}).Addr()

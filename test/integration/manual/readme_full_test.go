@@ -3,10 +3,21 @@
 package manual_test
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 )
+
+// readmeOpening inserts the README's first code into testdata/readme_opening.go. It checks err after each statement, as
+// that code asks its reader to.
+func readmeOpening(t *testing.T) program {
+	t.Helper()
+	block := matches("(?s)```go\n(.*?)```", read(t, "README.md"))[0]
+	block = regexp.MustCompile(`(?m)^\S.*\)(?: //.*)?$`).ReplaceAllString(block, "$0\ncheck(err)")
+	code := strings.Replace(read(t, "test/integration/manual/testdata/readme_opening.go"), "// README\n", block, 1)
+	return program{name: "README-opening", files: map[string]string{"main.go": code}, prints: "{42 Ada} {42 Grace}\n"}
+}
 
 // readmeMessage inserts the code of the README's section "A message" into testdata/readme.go.
 func readmeMessage(t *testing.T) program {
