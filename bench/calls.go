@@ -36,9 +36,14 @@ type callBench struct {
 	used     int // the number of ids that calls have had
 }
 
-// costlyCalls compares the CPU time of batches, writes and loads with that of a peer that has invalidations too.
+// costlyCalls compares the CPU time of batches, writes and loads with that of a peer that has invalidations too. With
+// -baseline, it compares them with those of other builds instead.
 func costlyCalls(ctx context.Context, server *redistest.Server, rounds int) (rows []row, err error) {
 	err = withCallBench(ctx, server, func(b *callBench) error {
+		if *baselineFlag != "" {
+			rows, err = callsAgainst(listed(*baselineFlag), b.typedCalls(), rounds)
+			return err
+		}
 		if rows, err = b.compareMGets(ctx, server, rounds); err != nil {
 			return err
 		}

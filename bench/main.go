@@ -98,7 +98,8 @@ func main() {
 		err = serveTail(ctx, os.Getenv(tailVariable))
 	case os.Getenv(busVariable) != "":
 		err = serveBus(ctx)
-	case os.Getenv(writesVariable) != "" || os.Getenv(readsVariable) != "" || os.Getenv(shopVariable) != "":
+	case os.Getenv(writesVariable) != "", os.Getenv(readsVariable) != "", os.Getenv(shopVariable) != "",
+		os.Getenv(callsVariable) != "":
 		err = serveTurns(ctx)
 	default:
 		err = run(ctx, *only, *rounds, *write)

@@ -25,6 +25,9 @@ func serveTurns(ctx context.Context) error {
 	if os.Getenv(readsVariable) != "" {
 		return serveReads(ctx)
 	}
+	if os.Getenv(callsVariable) != "" {
+		return serveCalls(ctx)
+	}
 	return serveWrites(ctx)
 }
 

@@ -21,7 +21,7 @@ var (
 			"writes: bare compares only with the bare protocol, on loopback and as the service\n"+
 			"build: the contenders and numbers of types, such as cache,sturdyc,1,5")
 	baselineFlag = flag.String("baseline", "",
-		"bus, scale, service, writes: other builds of this program, separated by commas, to compare nearcache with")
+		"bus, calls, scale, service, writes: other builds of this program, separated by commas, to compare nearcache with")
 )
 
 const (
