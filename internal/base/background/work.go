@@ -87,10 +87,20 @@ func (l *Work) Cancel() { l.cancel(l.ended) }
 // WithValues returns a context that has the values of ctx, and ends when the work is cancelled.
 func (l *Work) WithValues(ctx context.Context) context.Context { return &attached{ctx, l.ctx} }
 
-type attached struct {
-	values          context.Context // must be the first field, which package reqctx reads as the parent
-	context.Context                 // the work's context, for cancellation
+// A Transparent is a context of this library that has exactly the values of another context, so that package reqctx
+// can list them.
+type Transparent interface {
+	context.Context
+	ValuesSource() context.Context
 }
+
+type attached struct {
+	values          context.Context
+	context.Context // the work's context, for cancellation
+}
+
+// ValuesSource implements Transparent.
+func (a *attached) ValuesSource() context.Context { return a.values }
 
 // Value asks the work's context first. That context answers only the private key with which package context finds a
 // cancelable parent.

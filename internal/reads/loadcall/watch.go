@@ -8,8 +8,7 @@ import (
 	"github.com/go-nearcache/nearcache/internal/values/reqctx"
 )
 
-// A watch is the context of a running function. It records whether the function checks for cancellation. Package reqctx
-// knows this type by its name, and expects the parent in the first field.
+// A watch is the context of a running function. It records whether the function checks for cancellation.
 type watch struct {
 	context.Context
 	load *reqctx.Load
@@ -17,6 +16,9 @@ type watch struct {
 	cancelled atomic.Bool
 	obeyed    atomic.Bool // the function has called Done or Err
 }
+
+// ValuesSource implements background.Transparent.
+func (w *watch) ValuesSource() context.Context { return w.Context }
 
 func (w *watch) Done() <-chan struct{} {
 	w.obeyed.Store(true)
