@@ -10,7 +10,7 @@ import (
 // MayHoldTransaction reports whether a value is a transaction or a session, or points to a struct with one in a field,
 // as a unit of work does. An empty field does not count, because sqlc's queries on the pool have one.
 func MayHoldTransaction(data any) bool {
-	if KindOf(data).MayRollBack() {
+	if KindOf(data) == Transaction {
 		return true
 	}
 	v := reflect.ValueOf(data)
@@ -30,10 +30,10 @@ func MayHoldTransaction(data any) bool {
 func holdsTransaction(owner reflect.Type, field reflect.Value) bool {
 	class, canBeNil := classOf(field.Type()), field.Kind() == reflect.Pointer || field.Kind() == reflect.Interface
 	switch {
-	case class.kind.MayRollBack() && canBeNil:
+	case class.kind == Transaction && canBeNil:
 		return !isNil(field.Addr().UnsafePointer())
-	case class.kind.MayRollBack() || isClient(class.name):
-		return !heapsize.Guarded(owner) && !field.IsZero() && search{}.kindOf(field, maxDepth).MayRollBack()
+	case class.kind == Transaction || isClient(class.name):
+		return !heapsize.Guarded(owner) && !field.IsZero() && search{}.kindOf(field, maxDepth) == Transaction
 	}
 	return false
 }
