@@ -38,7 +38,7 @@ func MapForReader[V any](copier *deepcopy.Copier, items map[string]V) {
 
 func decodeAgain(copier *deepcopy.Copier, item Item) erased.Value {
 	if item.Hit != nil {
-		return copier.Decode(withBytes{}.Of(item.Hit))
+		item.Value = withBytes{}.Of(item.Hit)
 	}
 	return copier.Decode(item.Value)
 }
