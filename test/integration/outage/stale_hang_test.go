@@ -26,7 +26,7 @@ type hangingNode struct {
 	loads  atomic.Int64
 }
 
-func newHangingNode(t *testing.T, staleLimit time.Duration) *hangingNode {
+func newHangingNode(t *testing.T, staleLimit time.Duration, adjust ...func(*nearcache.Options)) *hangingNode {
 	server := StartMemory(t)
 	n := &hangingNode{T: t, route: server.Server.NewRoute()}
 	n.row.Store("old")
@@ -34,6 +34,9 @@ func newHangingNode(t *testing.T, staleLimit time.Duration) *hangingNode {
 	options := OptionsFor(server)
 	options.Redis = n.route.Option()
 	options.OnDisconnect, options.StaleLimit = nearcache.ServeStale, staleLimit
+	for _, set := range adjust {
+		set(&options)
+	}
 	n.client = Open(t, options)
 	t.Cleanup(func() { n.route.Freeze(memory.None) })
 	return n
@@ -187,4 +190,40 @@ func TestLoadInAHangIsReusedWhereServeStaleDoesNotApply(t *testing.T) {
 			}
 		})
 	}
+}
+
+// With this timeout, a fetch fails before the node notices that its tracking connection is dead.
+func shortTimeout(o *nearcache.Options) { o.RemoteTimeout = 100 * time.Millisecond }
+
+func TestFailedLoadLeavesTheEntryToServeStale(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newHangingNode(t, time.Minute, shortTimeout)
+		config := n.config()
+		config.Load = func(ctx context.Context, key string) (string, error) {
+			if n.loads.Load() > 0 {
+				return "", errors.New("the database is down")
+			}
+			return n.load(ctx, key)
+		}
+		cache := NewCache(t, n.client, config)
+		request := func() { _, _ = cache.Get(t.Context(), "k") } // it fails until the node notices the hang
+		n.hang(request)
+		n.traffic(4*time.Second, request)
+		Want(t, cache, "k", "old")
+	})
+}
+
+// A slow Redis keeps its tracking connection, so ServeStale never takes over. Loads must then replace the entry.
+func TestLoadIsReusedWhileRedisIsOnlySlow(t *testing.T) {
+	Virtual(t, func(t *testing.T) {
+		n := newHangingNode(t, time.Minute, shortTimeout)
+		cache := NewCache(t, n.client, n.config())
+		request := func() { Want(t, cache, "k", "old") }
+		n.traffic(2*time.Second, request)
+		n.route.SetLatency(350 * time.Millisecond)
+		defer n.route.SetLatency(0)
+		if loads := n.traffic(10*time.Second, request); loads == 0 || loads > 20 {
+			t.Errorf("1,000 reads have caused %d loads", loads)
+		}
+	})
 }
