@@ -70,13 +70,13 @@ func (a *absence) OfLoadMany(cache string, err error, keys []string) (byKey map[
 	if err == nil {
 		return nil, nil
 	}
-	byKey, rest, _ = a.splitByKey(cache, safeError(err), keys)
+	byKey, _, rest = a.splitByKey(cache, safeError(err), keys)
 	return byKey, rest
 }
 
 // FailsWholeCall reports whether the error of a load of several keys has a failure outside the KeyErrors of those keys.
 func (a *absence) FailsWholeCall(err error, keys []string) bool {
-	_, rest, unnamed := a.splitByKey("", safeError(err), keys)
+	_, unnamed, rest := a.splitByKey("", safeError(err), keys)
 	return unnamed && errs.Failure(rest) != nil
 }
 
@@ -171,7 +171,7 @@ func identifiesAbsence(own error) (identifies bool) {
 // value. unnamed means that rest has a failure that names no key, and does not just wrap KeyErrors.
 func (a *absence) splitByKey(
 	cache string, err error, keys []string,
-) (byKey map[string]error, rest error, unnamed bool) {
+) (byKey map[string]error, unnamed bool, rest error) {
 	byKey, asked := make(map[string]error), lists.Set(keys)
 	other := func(err error) []error {
 		unnamed = unnamed || errs.Failure(a.unambiguous(err, len(keys))) != nil
@@ -213,9 +213,9 @@ func (a *absence) splitByKey(
 	}
 	others := split(err)
 	if len(others) == 1 {
-		return byKey, a.unambiguous(others[0], len(keys)), unnamed
+		return byKey, unnamed, a.unambiguous(others[0], len(keys))
 	}
-	return byKey, a.unambiguous(errors.Join(others...), len(keys)), unnamed
+	return byKey, unnamed, a.unambiguous(errors.Join(others...), len(keys))
 }
 
 func hasKeyError(err error) bool {

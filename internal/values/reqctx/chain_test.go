@@ -26,7 +26,7 @@ type (
 
 	// A chained context embeds its own type.
 	chained struct {
-		*chained
+		*chained //nolint:unused // only the search for a parent reads it
 		context.Context
 	}
 )
@@ -57,7 +57,7 @@ func TestTransactionBehindAWrapper(t *testing.T) {
 		"a wrapper that hides it": {embedding{hiding{inTx}}, false},
 		"a value that hides it":   {context.WithValue(embedding{inTx}, txKey{}, nil), false},
 		"no parent":               {hiding{}, false},
-		"a nil pointer":           {context.WithValue(&nilSafe{}, struct{}{}, 1), false},
+		"a nil pointer":           {context.WithValue(&nilSafe{}, otherKey{}, 1), false},
 	} {
 		if got := HasTransaction(c.ctx); got != c.want {
 			t.Errorf("%s: got %t", name, got)
@@ -91,3 +91,5 @@ func TestParentUnderALockIsNotRead(t *testing.T) {
 	}
 	writer.Wait()
 }
+
+type otherKey struct{}
