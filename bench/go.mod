@@ -12,9 +12,9 @@ require (
 	github.com/Yiling-J/theine-go v0.6.3
 	github.com/bytedance/sonic v1.16.0
 	github.com/dgraph-io/ristretto/v2 v2.4.2
-	github.com/go-nearcache/nearcache v0.0.0-20270110053443-fa2ed7981d62
-	github.com/go-nearcache/nearcache/compress v0.0.0-20270110053443-fa2ed7981d62
-	github.com/go-nearcache/nearcache/goredis v0.0.0-20270110053443-fa2ed7981d62
+	github.com/go-nearcache/nearcache v0.0.0-20270110115653-700dab659b08
+	github.com/go-nearcache/nearcache/compress v0.0.0-20270110115653-700dab659b08
+	github.com/go-nearcache/nearcache/goredis v0.0.0-20270110115653-700dab659b08
 	github.com/go-redis/cache/v9 v9.0.0
 	github.com/goccy/go-json v0.12.0
 	github.com/maypok86/otter/v2 v2.4.0

@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/aws/aws-sdk-go-v2 v1.49.0
-	github.com/go-nearcache/nearcache v0.0.0-20270110053443-fa2ed7981d62
+	github.com/go-nearcache/nearcache v0.0.0-20270110115653-700dab659b08
 	github.com/nats-io/nats-server/v2 v2.15.3
 	github.com/nats-io/nats.go v1.56.0
 	github.com/prometheus/client_golang v1.25.0
@@ -74,11 +74,11 @@ require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/go-logr/logr v1.4.4 // indirect
 	github.com/go-logr/stdr v1.2.2 // indirect
-	github.com/go-nearcache/nearcache/broadcast/gossip v0.0.0-20270110053443-fa2ed7981d62
-	github.com/go-nearcache/nearcache/broadcast/kafka v0.0.0-20270110053443-fa2ed7981d62
-	github.com/go-nearcache/nearcache/broadcast/nats v0.0.0-20270110053443-fa2ed7981d62
-	github.com/go-nearcache/nearcache/broadcast/rabbitmq v0.0.0-20270110053443-fa2ed7981d62
-	github.com/go-nearcache/nearcache/source/postgres v0.0.0-20270110053443-fa2ed7981d62
+	github.com/go-nearcache/nearcache/broadcast/gossip v0.0.0-20270110115653-700dab659b08
+	github.com/go-nearcache/nearcache/broadcast/kafka v0.0.0-20270110115653-700dab659b08
+	github.com/go-nearcache/nearcache/broadcast/nats v0.0.0-20270110115653-700dab659b08
+	github.com/go-nearcache/nearcache/broadcast/rabbitmq v0.0.0-20270110115653-700dab659b08
+	github.com/go-nearcache/nearcache/source/postgres v0.0.0-20270110115653-700dab659b08
 	github.com/jackc/pgx/v5 v5.14.1
 	go.opentelemetry.io/auto/sdk v1.2.1 // indirect
 	go.opentelemetry.io/otel v1.47.0

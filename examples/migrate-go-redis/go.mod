@@ -7,8 +7,8 @@ replace github.com/go-nearcache/nearcache => ../..
 replace github.com/go-nearcache/nearcache/goredis => ../../goredis
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20270110053443-fa2ed7981d62
-	github.com/go-nearcache/nearcache/goredis v0.0.0-20270110053443-fa2ed7981d62
+	github.com/go-nearcache/nearcache v0.0.0-20270110115653-700dab659b08
+	github.com/go-nearcache/nearcache/goredis v0.0.0-20270110115653-700dab659b08
 	github.com/redis/go-redis/v9 v9.23.0
 )
 

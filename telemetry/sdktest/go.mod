@@ -3,7 +3,7 @@ module github.com/go-nearcache/nearcache/telemetry/sdktest
 go 1.26.0
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20270110053443-fa2ed7981d62
+	github.com/go-nearcache/nearcache v0.0.0-20270110115653-700dab659b08
 	github.com/redis/rueidis v1.0.80
 	go.opentelemetry.io/otel v1.47.0
 	go.opentelemetry.io/otel/sdk v1.47.0

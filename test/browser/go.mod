@@ -11,7 +11,7 @@ require go.uber.org/goleak v1.3.0 // indirect
 
 require (
 	github.com/go-json-experiment/json v0.0.0-20260213210345-44df1a37e875 // indirect
-	github.com/go-nearcache/nearcache v0.0.0-20270110053443-fa2ed7981d62
+	github.com/go-nearcache/nearcache v0.0.0-20270110115653-700dab659b08
 )
 
 replace github.com/go-nearcache/nearcache => ../..

@@ -10,9 +10,9 @@ replace (
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/go-nearcache/nearcache v0.0.0-20270110053443-fa2ed7981d62
-	github.com/go-nearcache/nearcache/goredis v0.0.0-20270110053443-fa2ed7981d62
-	github.com/go-nearcache/nearcache/source/postgres v0.0.0-20270110053443-fa2ed7981d62
+	github.com/go-nearcache/nearcache v0.0.0-20270110115653-700dab659b08
+	github.com/go-nearcache/nearcache/goredis v0.0.0-20270110115653-700dab659b08
+	github.com/go-nearcache/nearcache/source/postgres v0.0.0-20270110115653-700dab659b08
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/redis/go-redis/v9 v9.23.0
 	github.com/redis/rueidis v1.0.80

@@ -11,9 +11,9 @@ replace (
 )
 
 require (
-	github.com/go-nearcache/nearcache v0.0.0-20270110053443-fa2ed7981d62
-	github.com/go-nearcache/nearcache/goredis v0.0.0-20270110053443-fa2ed7981d62
-	github.com/go-nearcache/nearcache/test/chaos v0.0.0-20270110053443-fa2ed7981d62
+	github.com/go-nearcache/nearcache v0.0.0-20270110115653-700dab659b08
+	github.com/go-nearcache/nearcache/goredis v0.0.0-20270110115653-700dab659b08
+	github.com/go-nearcache/nearcache/test/chaos v0.0.0-20270110115653-700dab659b08
 	github.com/redis/go-redis/v9 v9.23.0
 	github.com/redis/rueidis v1.0.80
 	go.opentelemetry.io/otel/sdk v1.47.0

@@ -7,7 +7,7 @@ replace github.com/go-nearcache/nearcache => ../..
 require (
 	github.com/gin-gonic/gin v1.10.1
 	github.com/go-chi/chi/v5 v5.5.0
-	github.com/go-nearcache/nearcache v0.0.0-20270110053443-fa2ed7981d62
+	github.com/go-nearcache/nearcache v0.0.0-20270110115653-700dab659b08
 	github.com/go-sql-driver/mysql v1.8.1
 	github.com/gofiber/fiber/v2 v2.52.16
 	github.com/graph-gophers/dataloader/v7 v7.1.0
