@@ -64,6 +64,7 @@ func (w *watcher) run(ctx context.Context) {
 }
 
 // isReplaced reports whether the journal's primary has left the topology, or its address leads to another process.
+// Neither is true of a primary that is demoted and promoted again before the node has reached its successor.
 func (w *watcher) isReplaced() bool {
 	s := w.journal.server
 	runID := s.RunID()
@@ -159,10 +160,9 @@ func (w *watcher) sampleSuccessor(ctx context.Context) (servers.ReplicationSampl
 	return successor.SampleReplication(ctx)
 }
 
-// lostSince returns the instant from which the successor may lack acknowledged writes.
-//
-// A successor with another history shows nothing, so only lossWindow counts. It may be a lone server that has restarted
-// without loss. After a backup, such a server has a backlog that no replica acknowledges.
+// lostSince returns the instant from which the successor may lack acknowledged writes. A successor with another history
+// shows nothing, so only lossWindow counts, even if two failovers have passed and lost more. It may be a lone server
+// that has restarted without loss. After a backup, such a server has a backlog that no replica acknowledges.
 func (w *watcher) lostSince(successor servers.ReplicationSample) localcache.Instant {
 	for _, sample := range slices.Backward(w.samples) {
 		if successor.Contains(sample) {

@@ -37,11 +37,12 @@ type Primary interface {
 	SampleReplication(context.Context) (servers.ReplicationSample, bool)
 }
 
-// Repeats holds the invalidations that a node may have to send again.
-//
-// A node also repeats invalidations that Redis has not lost. After FAILOVER or CLUSTER FAILOVER, those are the ones
-// since its last sample. After a restart or the removal of a shard, they begin 10 s earlier. A node watches only the
-// primary to which it sent a command, and waits only for the replicas that this primary lists.
+// Repeats holds the invalidations that a node may have to send again, also some that Redis has not lost. After FAILOVER
+// or CLUSTER FAILOVER, those are the ones since its last sample. After a restart or the removal of a shard, they begin
+// 10 s earlier. A node watches only the primary to which it sent a command. So it does not repeat a deletion that was
+// redirected to a migrating slot's new owner, or whose key only the successor held, or one of a tagged item when the
+// shard of its copy with other tags fails over. It waits only for the replicas that this primary lists, so a successor
+// that was disconnected for over 10 s may lack invalidations that the node has forgotten.
 type Repeats struct {
 	acknowledged
 	second, rechecks secondDeletions
@@ -70,8 +71,7 @@ func (r *Repeats) WriteAndRemember(keys []string, write func() []error) []error 
 	return failures
 }
 
-// ScheduleSecondDeletion deletes keys once more after RepeatDelay, if their caches may hold copies. For gone, see
-// l2.Store.Delete.
+// ScheduleSecondDeletion deletes keys that may hold copies again after RepeatDelay. For gone, see l2.Store.Delete.
 func (r *Repeats) ScheduleSecondDeletion(keys []string, gone time.Duration) {
 	for _, key := range keys {
 		if name, ok := r.store.Repeatable(key); ok {

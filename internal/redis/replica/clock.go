@@ -10,7 +10,7 @@ import (
 
 const (
 	// driftShare allows two monotonic clocks to drift by 1 %. Clocks under correction drift by some hundredths of a
-	// percent.
+	// percent. Beyond 1 %, a read can exceed MaxStaleness by what the faster clock gains in syncTTL.
 	driftShare = 100
 	// syncTTL is the age at which any new clock comparison replaces Clock.best, even a less precise one. So a
 	// comparison that is wrong, because one of the clocks was stopped, does not stay in use.

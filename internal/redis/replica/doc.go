@@ -42,8 +42,7 @@
 //
 // Replication heartbeats measure it. One follower, the writer, sets and deletes a key at the primary every 50 ms, and
 // the replica pushes the key's name. The name holds the send time, and the number and arrival time of the last
-// heartbeat pushed to the writer, all on the writer's monotonic clock. The primary's cost is independent of the fleet's
-// size.
+// heartbeat pushed to the writer, all on the writer's monotonic clock. The primary's cost does not grow with the fleet.
 //
 // Clocks. Suppose a command that the node sent at its own time T was answered before the push of heartbeat n. Heartbeat
 // n + 1 reports that this push reached the writer by h. A heartbeat sent at s was then executed at T + (s − h) or
@@ -55,7 +54,8 @@
 //
 // Identity. Each heartbeat holds the run ID of the primary that executed it, which must match the node's data
 // connections. It also holds the replication ID. When that changes, the node drops its entries, because the server may
-// briefly have been a replica.
+// briefly have been a replica. A replica that an operator attaches to another primary serves that primary's data until
+// the next heartbeat or push. Behind a lagging replica, a node that connects just then can underestimate the lag.
 //
 // Slots. In a cluster the writer asks for the primary's slots after taking the send time, and includes their checksum.
 // On a new checksum, a node drops the primary's entries, and caches none until it has fetched the slots. A user with

@@ -24,7 +24,7 @@ func IsFromPrimary(ctx context.Context) bool { return ctx.Value(fromPrimaryKey{}
 // needsRoleCheck reports whether to send ROLE with the commands: because ctx comes from FromPrimary, or because they
 // can be retried and no live tracking connection is checking the role. With Options.Replica, the caller checks the
 // role. A cluster client never needs the check, because any node might answer ROLE, and a cluster's replica redirects
-// reads anyway.
+// reads anyway. Other reads can fill L1 from a demoted primary until the tracking connection notices the new role.
 func (c *Client) needsRoleCheck(ctx context.Context, conns *connSet, commands []rueidis.Completed) bool {
 	p := c.pinned
 	if conns.cluster || p.options.Replica {

@@ -16,7 +16,7 @@ else redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3]) end
 return 1`
 
 // ReplaceDue is Replace for a key that must also expire within ARGV[4] milliseconds. A longer TTL shows that a writer
-// has stored the same bytes again.
+// has stored the same bytes again. A value that is changed and changed back, with no more TTL than was left, passes.
 const ReplaceDue = `
 if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
 local left = redis.call('PTTL', KEYS[1])
