@@ -1,6 +1,7 @@
 package broadcast
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,7 +75,5 @@ func (m *flushMark) abandon() {
 	case m.err = <-m.done:
 	default:
 	}
-	if s.flushErr == nil {
-		s.flushErr = m.err
-	}
+	s.flushErr = cmp.Or(s.flushErr, m.err)
 }

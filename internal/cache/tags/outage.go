@@ -1,6 +1,7 @@
 package tags
 
 import (
+	"cmp"
 	"maps"
 	"strings"
 	"sync"
@@ -99,9 +100,7 @@ func (x *Index) prepareSubstitute(key string) (location string) {
 	var latest uint64
 	for _, name := range append([]string{all}, names...) {
 		tag := o.use(name, now)
-		if tag.unchangedSince == 0 {
-			tag.unchangedSince = o.clock
-		}
+		tag.unchangedSince = cmp.Or(tag.unchangedSince, o.clock)
 		latest = max(latest, tag.unchangedSince)
 	}
 	if item := o.use(OwnName(key), now); item.unchangedSince < latest {

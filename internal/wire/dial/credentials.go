@@ -1,6 +1,7 @@
 package dial
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -137,9 +138,7 @@ func (iss *issuer) renewalIfDue() *request {
 func (iss *issuer) start() *request {
 	iss.requests++
 	r := &request{number: iss.requests, began: time.Now(), done: make(chan struct{})}
-	if iss.running == nil {
-		iss.running = r
-	}
+	iss.running = cmp.Or(iss.running, r)
 	stop := background.AfterFunc(iss.timeout, func() {
 		iss.finish(r, nil, fmt.Errorf("%w within %v (Dialer.Timeout)", ErrSlowCredentials, iss.timeout))
 	})
