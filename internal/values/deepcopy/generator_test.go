@@ -50,7 +50,7 @@ var leaves = []reflect.Type{
 	reflect.TypeFor[netip.Addr](), reflect.TypeFor[sql.NullString](), reflect.TypeFor[json.RawMessage](),
 	reflect.TypeFor[*big.Int](), reflect.TypeFor[tree](), reflect.TypeFor[struct{ embedded }](),
 	reflect.TypeFor[int16](), reflect.TypeFor[float32](), reflect.TypeFor[map[string]any](),
-	reflect.TypeFor[unit](), reflect.TypeFor[*guarded](),
+	reflect.TypeFor[unit](), reflect.TypeFor[*guarded](), reflect.TypeFor[map[int64]string](),
 }
 
 type generator struct{ *rand.Rand }

@@ -20,6 +20,8 @@ func elementsCloner(t reflect.Type) cloneElements {
 		return cloneAs[string]
 	case t.Kind() == reflect.Pointer:
 		return cloneAs[unsafe.Pointer]
+	case t == reflect.TypeFor[any]():
+		return cloneAs[any]
 	case isNumber && t.Size() == 1:
 		return cloneAs[uint8]
 	case isNumber && t.Size() == 4:
@@ -71,6 +73,7 @@ type mapShape struct {
 var commonMaps = []mapShape{
 	common[string, string](), common[string, int](), common[string, int64](), common[string, float64](),
 	common[string, bool](), common[string, struct{}](), common[int64, bool](), common[int64, struct{}](),
+	common[int64, string](), common[int, string](),
 }
 
 func common[K comparable, E any]() mapShape {
