@@ -33,6 +33,7 @@ type callBench struct {
 	texts    *nearcache.Cache[string]
 	products *nearcache.Cache[product]
 	tagged   *nearcache.Tagged[string]
+	byName   *nearcache.Index[string, product]
 	used     int // the number of ids that calls have had
 }
 
@@ -97,7 +98,7 @@ func (b *callBench) openCaches() error {
 	config.Prefix = "calls:tagged:"
 	b.tagged, taggedErr = nearcache.NewTagged(b.client, config, func(id string) []string { return []string{tagOfID(id)} })
 	b.products, productErr = nearcache.New(b.client, nearcache.Config[product]{Prefix: structPrefix, TTL: time.Hour})
-	return cmp.Or(textErr, taggedErr, productErr)
+	return cmp.Or(textErr, taggedErr, productErr, b.openIndex())
 }
 
 // tagOfID gives the ids ten tags.

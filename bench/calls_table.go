@@ -44,7 +44,7 @@ func (b *callBench) typedCalls() []comparedCall {
 			name: "Invalidate of one key that both sides hold", limit: 2.2, calls: 300, keys: 1, held: true,
 		}),
 		b.write(comparedCall{name: "Set of a small value", limit: 2.2, calls: 300}, shortText),
-		b.write(comparedCall{name: "Set of 1 MB of text", limit: 2.8, calls: 30}, strings.Repeat(shortText, 50_000)),
+		b.write(comparedCall{name: "Set of 1 MB of text", limit: 2.8, calls: 100}, strings.Repeat(shortText, 50_000)),
 		{
 			name: "Set of a tagged item", limit: 6.5, calls: 300, keys: 1,
 			near: func(ctx context.Context, ids []string) error { return b.tagged.Set(ctx, ids[0], shortText) },
@@ -87,6 +87,7 @@ func (b *callBench) typedCalls() []comparedCall {
 			peer:  b.productsOfPeer,
 			floor: b.floor.products,
 		},
+		b.hitsByName(),
 	}
 }
 
