@@ -31,67 +31,49 @@ func (db *replicatedTable) change(do func()) {
 	do()
 }
 
-func (db *replicatedTable) query(primary bool, ids []string) (map[string]string, error) {
+func (db *replicatedTable) query(primary bool) (string, error) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	if db.broken {
-		return nil, errors.New("the database is down")
+		return "", errors.New("the database is down")
 	}
 	if primary {
 		db.onPrimary++
 	}
-	name := "Ada"
 	if !db.committed.IsZero() && (primary || time.Since(db.committed) >= replicaLag) {
-		name = "Grace"
+		return "Grace", nil
 	}
-	rows := make(map[string]string)
-	for _, id := range ids {
-		rows[id] = name
-	}
-	return rows, nil
+	return "Ada", nil
 }
 
 // A sparingNode follows the recipe.
 type sparingNode struct {
+	SparingReader[string, string]
 	db     *replicatedTable
 	faults *nearcachetest.Faults
-	client *nearcache.Client
-	names  *nearcache.Cache[string]
-	limit  *rate.Limiter
 }
 
 func newSparingNode(t *testing.T, redis *nearcachetest.Redis, db *replicatedTable, perSecond int) *sparingNode {
-	limit := rate.NewLimiter(rate.Limit(perSecond), perSecond)
-	n := &sparingNode{db: db, faults: nearcachetest.NewFaults(t), limit: limit}
+	n := &sparingNode{db: db, faults: nearcachetest.NewFaults(t)}
+	n.Limit = rate.NewLimiter(rate.Limit(perSecond), perSecond)
+	n.Load = func(ctx context.Context, _ string) (string, error) { return db.query(nearcache.NeedsPrimary(ctx)) }
+	n.LoadReplica = func(context.Context, string) (string, error) { return db.query(false) }
 	var options nearcache.Options
 	options.Redis.DialCtxFn = n.faults.Dial
-	n.client = redis.NewClient(t, options)
+	n.Client = redis.NewClient(t, options)
 	var err error
-	n.names, err = nearcache.New(n.client, nearcache.Config[string]{
-		Prefix: "name:", LoadMany: n.load, SourceLag: 2 * replicaLag, FailSafe: nearcache.FailSafe{MaxAge: time.Hour},
+	n.Cache, err = nearcache.New(n.Client, nearcache.Config[string]{
+		Prefix: "name:", Load: n.Load, SourceLag: 2 * replicaLag, FailSafe: nearcache.FailSafe{MaxAge: time.Hour},
 	})
 	check(t, err)
 	return n
 }
 
-func (n *sparingNode) load(ctx context.Context, ids []string) (map[string]string, error) {
-	return n.db.query(nearcache.NeedsPrimary(ctx), ids)
-}
-
-func (n *sparingNode) loadOrOverflow(ctx context.Context, ids []string) (map[string]string, error) {
-	if SparePrimary(ctx, n.client, n.limit, ids...) {
-		return n.db.query(false, ids)
-	}
-	return n.load(ctx, ids)
-}
-
 func (n *sparingNode) expect(t *testing.T, want string, ids ...string) {
 	t.Helper()
-	names, err := n.names.GetManyFunc(t.Context(), ids, n.loadOrOverflow)
-	check(t, err)
 	for _, id := range ids {
-		if names[id] != want {
-			t.Fatalf("user %s is %q, want %q", id, names[id], want)
+		if name, err := n.Get(t.Context(), id); name != want || err != nil {
+			t.Fatalf("user %s is %q, %v; want %q", id, name, err, want)
 		}
 	}
 }
@@ -100,7 +82,7 @@ func (n *sparingNode) rename(t *testing.T, ids ...string) {
 	t.Helper()
 	n.db.change(func() { n.db.committed = time.Now() })
 	for _, id := range ids {
-		check(t, n.names.Invalidate(t.Context(), id))
+		check(t, n.Cache.Invalidate(t.Context(), id))
 	}
 }
 
@@ -116,7 +98,7 @@ func (n *sparingNode) hang() {
 // outageNoticed is long enough for a node to notice the start or the end of an outage.
 const outageNoticed = 5 * time.Second
 
-func TestSparePrimaryLimitsThePrimaryDuringAnOutage(t *testing.T) {
+func TestSparingReaderLimitsThePrimaryDuringAnOutage(t *testing.T) {
 	faults := map[string]func(*sparingNode){"down": (*sparingNode).disconnect, "hanging": (*sparingNode).hang}
 	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
@@ -137,7 +119,7 @@ func TestSparePrimaryLimitsThePrimaryDuringAnOutage(t *testing.T) {
 	}
 }
 
-func TestSparePrimaryHasNoLimitWhileRedisIsHealthy(t *testing.T) {
+func TestSparingReaderHasNoLimitWhileRedisIsHealthy(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		node := newSparingNode(t, nearcachetest.NewRedis(t), new(replicatedTable), 0)
 		node.rename(t, "1")
@@ -145,7 +127,7 @@ func TestSparePrimaryHasNoLimitWhileRedisIsHealthy(t *testing.T) {
 	})
 }
 
-func TestSparePrimaryLetsNoOldRowOutlastTheLag(t *testing.T) {
+func TestSparingReaderLetsNoOldRowOutlastTheLag(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		redis, db := nearcachetest.NewRedis(t), new(replicatedTable)
 		writer, reader := newSparingNode(t, redis, db, 0), newSparingNode(t, redis, db, 0)
@@ -159,7 +141,7 @@ func TestSparePrimaryLetsNoOldRowOutlastTheLag(t *testing.T) {
 	})
 }
 
-func TestSparePrimaryLeavesNoOldRowToFailSafe(t *testing.T) {
+func TestSparingReaderLeavesNoOldRowToFailSafe(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		redis, db := nearcachetest.NewRedis(t), new(replicatedTable)
 		writer, reader := newSparingNode(t, redis, db, 0), newSparingNode(t, redis, db, 0)
@@ -172,8 +154,25 @@ func TestSparePrimaryLeavesNoOldRowToFailSafe(t *testing.T) {
 		reader.faults.Heal()
 		time.Sleep(outageNoticed)
 		db.change(func() { db.broken = true })
-		if name, err := reader.names.Get(t.Context(), "1"); err == nil {
+		if name, err := reader.Cache.Get(t.Context(), "1"); err == nil {
 			t.Errorf("the read returns %q, want the database's error", name)
+		}
+	})
+}
+
+func TestSparingReaderLeavesNoOldRowToUpdate(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		redis, db := nearcachetest.NewRedis(t), new(replicatedTable)
+		writer, node := newSparingNode(t, redis, db, 0), newSparingNode(t, redis, db, 0)
+		node.faults.RefuseLinks() // the node is not ready, but can still write to Redis
+		node.faults.Cut(nearcachetest.Links)
+		time.Sleep(outageNoticed)
+		writer.rename(t, "1")
+		node.expect(t, "Ada", "1")
+
+		addTitle := func(name string, _ bool) (string, error) { return "Dr " + name, nil }
+		if name, err := node.Cache.Update(t.Context(), "1", addTitle); name != "Dr Grace" || err != nil {
+			t.Errorf("Update returns %q, %v; want the primary's row with a title", name, err)
 		}
 	})
 }
