@@ -37,7 +37,10 @@ func TestPageHasTheTestedCode(t *testing.T) {
 }
 
 // An eagerUser deletes its key in the hook, which is the mistake that the recipe avoids.
-type eagerUser struct{ ID, Name string }
+type eagerUser struct {
+	ID   int64
+	Name string
+}
 
 func (*eagerUser) TableName() string { return "users" }
 
@@ -47,7 +50,7 @@ func (u *eagerUser) AfterSave(tx *gorm.DB) error {
 
 func TestDeleteInAfterSaveLeavesAStaleRow(t *testing.T) {
 	s := start(t, sqltest.StartPostgres(t), 0)
-	harness.Check(t, orm.Save(&eagerUser{"1", "new"}).Error)
+	harness.Check(t, orm.Save(&eagerUser{1, "new"}).Error)
 
 	row, err := load(t.Context(), 1)
 	harness.Check(t, err)
@@ -130,7 +133,7 @@ func testGormWrites(t *testing.T, server sqltest.Server) {
 	}, {
 		name: "a hook inside inORM",
 		run: func(ctx context.Context) error {
-			return inORM(ctx, func(_ context.Context, tx *gorm.DB) error { return tx.Save(&eagerUser{"1", "new"}).Error })
+			return inORM(ctx, func(_ context.Context, tx *gorm.DB) error { return tx.Save(&eagerUser{1, "new"}).Error })
 		},
 		want: []string{"new", "old", absent},
 	}} {
@@ -155,14 +158,14 @@ func TestMoveTeamChangesOnlyRowsThatItNames(t *testing.T) {
 		harness.Check(t, orm.Callback().Update().Before("gorm:update").Register("second writer", func(*gorm.DB) {
 			harness.Check(t, second.Model(renamed(2)).Update("team", 9).Error)
 			harness.Check(t, second.Create(renamed(3)).Error)
-			harness.Check(t, s.reader.Invalidate(t.Context(), "2", "3"))
+			harness.Check(t, s.reader.Invalidate(t.Context(), 2, 3))
 		}))
 		harness.Check(t, moveTeam(t.Context(), 0, 7))
 
 		for id, want := range map[uint]int{1: 7, 2: 9, 3: 0} {
 			row, err := load(t.Context(), id)
 			harness.Check(t, err)
-			cached, err := s.reader.Get(t.Context(), fmt.Sprint(id), nearcache.Fresh())
+			cached, err := s.reader.Get(t.Context(), int64(id), nearcache.Fresh())
 			harness.Check(t, err)
 			if row.Team != want || cached.Team != want {
 				t.Errorf("user %d has team %d in the database and %d in the cache, want %d", id, row.Team, cached.Team, want)
@@ -175,13 +178,13 @@ func TestMoveTeamChangesOnlyRowsThatItNames(t *testing.T) {
 func TestMariaDBNeedsATransaction(t *testing.T) {
 	server := sqltest.StartMariaDB(t)
 	for name, test := range map[string]struct {
-		rename func(ctx context.Context, id, name string) error
+		rename func(ctx context.Context, id int64, name string) error
 		row    string
 	}{
 		"a transaction rolls back": {rename, "old"},
-		"a bare statement leaves a stale item": {func(ctx context.Context, id, name string) error {
+		"a bare statement leaves a stale item": {func(ctx context.Context, id int64, name string) error {
 			_, err := db.ExecContext(ctx, "UPDATE users SET name = $2 WHERE id = $1", id, name)
-			return errors.Join(err, client.Invalidate(context.WithoutCancel(ctx), "user:"+id))
+			return errors.Join(err, client.Invalidate(context.WithoutCancel(ctx), fmt.Sprint("user:", id)))
 		}, "new"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -195,7 +198,7 @@ func TestMariaDBNeedsATransaction(t *testing.T) {
 			harness.Check(t, lock.Exec("SELECT id FROM users FOR UPDATE").Error)
 			ctx, cancel := context.WithCancel(t.Context())
 			result := make(chan error, 1)
-			go func() { result <- test.rename(ctx, "1", "new") }()
+			go func() { result <- test.rename(ctx, 1, "new") }()
 			harness.Eventually(t, "the statement waits", updating)
 			cancel()
 			harness.Mentions(t, <-result, context.Canceled.Error())
@@ -216,7 +219,7 @@ func TestMariaDBNeedsATransaction(t *testing.T) {
 func TestFailures(t *testing.T) {
 	server := sqltest.StartPostgres(t)
 	for library, update := range map[string]func(context.Context) error{
-		"sql":  func(ctx context.Context) error { return rename(ctx, "1", "new") },
+		"sql":  func(ctx context.Context) error { return rename(ctx, 1, "new") },
 		"GORM": func(ctx context.Context) error { return save(ctx, renamed(1)) },
 	} {
 		t.Run(library+"/a panic follows the commit", func(t *testing.T) {
@@ -252,7 +255,7 @@ func TestSourceLagCoversALateCommit(t *testing.T) {
 			harness.Check(t, err)
 			_, err = nearcache.DeferInvalidations(t.Context(), func(ctx context.Context) error {
 				_, err := late.ExecContext(ctx, "UPDATE users SET name = 'new' WHERE id = '1'")
-				return errors.Join(err, users.Invalidate(ctx, "1"))
+				return errors.Join(err, users.Invalidate(ctx, 1))
 			})
 			harness.Check(t, err)
 			harness.Check(t, late.Commit())

@@ -20,13 +20,13 @@ type User struct {
 
 var (
 	client    *nearcache.Client
-	users     *nearcache.Cache[User]
+	users     *nearcache.CacheOf[int64, User]
 	usersByID *nearcache.CacheOf[uint, User]
 	db        *sql.DB
 	orm       *gorm.DB
 )
 
-func rename(ctx context.Context, id, name string) error {
+func rename(ctx context.Context, id int64, name string) error {
 	return inTransaction(ctx, func(ctx context.Context, tx *sql.Tx) error {
 		if _, err := tx.ExecContext(ctx, "UPDATE users SET name = $2 WHERE id = $1", id, name); err != nil {
 			return err

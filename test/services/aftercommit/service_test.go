@@ -9,7 +9,6 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/harness"
 	"github.com/go-nearcache/nearcache/nearcachetest"
 	"github.com/go-nearcache/nearcache/test/services/sqltest"
@@ -32,7 +31,7 @@ const absent = "(absent)"
 // The table starts with the users 1 and 2, both named "old". User 3 does not exist.
 type service struct {
 	t      *testing.T
-	reader *nearcache.Cache[User]
+	reader *nearcache.CacheOf[int64, User]
 }
 
 // start sets the variables of the recipe, so its tests cannot run in parallel.
@@ -49,32 +48,30 @@ func start(t *testing.T, server sqltest.Server, sourceLag time.Duration) *servic
 
 	redis := nearcachetest.NewRedis(t)
 	options := nearcache.Options{Prefixes: []string{"user:"}, RemoteTimeout: time.Minute}
-	loadByText := func(ctx context.Context, text string) (User, error) {
-		id, err := nearcache.ParseKey[uint](text)
-		if err != nil {
-			return User{}, err
-		}
-		return load(ctx, id)
-	}
-	config := nearcache.Config[User]{
-		Name: "users", Prefix: "user:", Load: loadByText, LoadTimeout: time.Minute,
-		NotFound: gorm.ErrRecordNotFound, NegativeTTL: time.Hour, SourceLag: sourceLag,
-	}
 	var err error
-	s.reader, err = nearcache.New(redis.NewClient(t, options), config)
+	s.reader, err = nearcache.New(redis.NewClient(t, options), configOf[int64](sourceLag))
 	harness.Check(t, err)
 	client = redis.NewClient(t, options)
-	users, err = nearcache.New(client, config)
+	users, err = nearcache.New(client, configOf[int64](sourceLag))
 	harness.Check(t, err)
 	typedClient = redis.NewClient(t, options)
-	usersByID, err = nearcache.New(typedClient, cachetest.WithKeys[uint](config))
+	usersByID, err = nearcache.New(typedClient, configOf[uint](sourceLag))
 	harness.Check(t, err)
 	return s
 }
 
+// configOf returns the config of the users, with the keys of the guide or those of GORM.
+func configOf[K int64 | uint](sourceLag time.Duration) nearcache.ConfigOf[K, User] {
+	return nearcache.ConfigOf[K, User]{
+		Name: "users", Prefix: "user:", LoadTimeout: time.Minute,
+		Load:     func(ctx context.Context, id K) (User, error) { return load(ctx, uint(id)) },
+		NotFound: gorm.ErrRecordNotFound, NegativeTTL: time.Hour, SourceLag: sourceLag,
+	}
+}
+
 // names reads the users 1 to 3 on the second node. The reads see every invalidation that Redis has accepted.
 func (s *service) names() (names [3]string) {
-	for i, id := range []string{"1", "2", "3"} {
+	for i, id := range []int64{1, 2, 3} {
 		user, err := s.reader.Get(s.t.Context(), id, nearcache.Fresh())
 		if errors.Is(err, gorm.ErrRecordNotFound) {
 			user.Name, err = absent, nil

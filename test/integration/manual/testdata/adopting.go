@@ -25,8 +25,8 @@ var (
 	ctx          context.Context
 	options      nearcache.Options
 	client       *nearcache.Client
-	queryUser    func(ctx context.Context, id string) (User, error)
-	publishKey   func(ctx context.Context, id string) error
+	queryUser    func(ctx context.Context, id int64) (User, error)
+	publishKey   func(ctx context.Context, id int64) error
 	redisOptions *redis.Options
 	rdb          *redis.Client
 	option       rueidis.ClientOption

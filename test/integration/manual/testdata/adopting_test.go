@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	userID    = "42"
-	userKey   = harness.Prefix + userID
+	userID    = 42
+	userKey   = harness.Prefix + "42"
 	queryTime = 20 * time.Millisecond
 	shortTTL  = 3 * time.Second
 	usualTTL  = time.Hour
@@ -47,7 +47,7 @@ var oldRelease = release{old: true}
 type node struct {
 	release
 	client *nearcache.Client
-	users  *nearcache.Cache[User]
+	users  *nearcache.CacheOf[int64, User]
 	own    atomic.Pointer[User]
 }
 
@@ -70,7 +70,7 @@ func (f *fleet) start(nodes int, r release) *fleet {
 	for i := range f.nodes {
 		f.replace(i, r)
 	}
-	publishKey = func(context.Context, string) error {
+	publishKey = func(context.Context, int64) error {
 		for _, n := range f.nodes {
 			n.own.Store(nil)
 		}
@@ -98,7 +98,7 @@ func (f *fleet) replace(i int, r release) {
 	}
 	n.client = harness.Open(f.T, options)
 	var err error
-	n.users, err = nearcache.New(n.client, nearcache.Config[User]{
+	n.users, err = nearcache.New(n.client, nearcache.ConfigOf[int64, User]{
 		Name: "users", Prefix: harness.Prefix, Load: f.load, TTL: r.ttl, NoMarkers: r.noMarkers,
 	})
 	harness.Check(f, err)
@@ -109,7 +109,7 @@ func (f *fleet) commit() {
 	f.row.Store(&User{Name: fmt.Sprint("name ", f.commits)})
 }
 
-func (f *fleet) load(context.Context, string) (User, error) {
+func (f *fleet) load(context.Context, int64) (User, error) {
 	f.loads.Add(1)
 	defer time.Sleep(queryTime) // the query sees the row as of its start
 	return *f.row.Load(), nil
@@ -149,7 +149,7 @@ func (f *fleet) read(n *node) (User, error) {
 }
 
 // cacheAside takes whatever Redis holds for a user.
-func (f *fleet) cacheAside(ctx context.Context, id string) (user User, err error) {
+func (f *fleet) cacheAside(ctx context.Context, id int64) (user User, err error) {
 	data, err := f.redis.Command(ctx, "GET", userKey).AsBytes()
 	if !rueidis.IsRedisNil(err) {
 		return user, errors.Join(err, json.Unmarshal(data, &user))
@@ -321,11 +321,11 @@ func TestSubscribersThatInvalidateMultiplyLoads(t *testing.T) {
 
 func TestRedisIsOptional(t *testing.T) {
 	for url, wantShared := range map[string]bool{"": false, "redis://" + redistest.Start(t, redistest.Config{}).Addr(): true} {
-		node := func() *nearcache.Cache[User] {
+		node := func() *nearcache.CacheOf[int64, User] {
 			client, err := openWithOptionalRedis(t.Context(), url)
 			harness.Check(t, err)
 			t.Cleanup(func() { harness.CloseNode(t, client) })
-			users, err := nearcache.New(client, nearcache.Config[User]{Name: "users", Prefix: "user:", TTL: nearcache.DefaultTTL})
+			users, err := nearcache.New(client, nearcache.ConfigOf[int64, User]{Name: "users", Prefix: "user:", TTL: nearcache.DefaultTTL})
 			harness.Check(t, err)
 			return users
 		}
@@ -382,7 +382,7 @@ func TestFreshAndStaleTime(t *testing.T) {
 		want := func(age time.Duration, row string, failure error, want string, wantErr error) {
 			t.Helper()
 			time.Sleep(age)
-			user, err := users.GetFunc(t.Context(), userID, func(context.Context, string) (User, error) {
+			user, err := users.GetFunc(t.Context(), userID, func(context.Context, int64) (User, error) {
 				return User{Name: row}, failure
 			})
 			if user.Name != want || !errors.Is(err, wantErr) {

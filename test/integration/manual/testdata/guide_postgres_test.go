@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -23,18 +22,18 @@ import (
 	"github.com/go-nearcache/nearcache/internal/testenv/redistest"
 )
 
-type renamer = func(ctx context.Context, id, name string) error
+type renamer = func(ctx context.Context, id int64, name string) error
 
 const updateName = "UPDATE users SET name = $2 WHERE id = $1"
 
 // renameOnPool deletes even if it got no connection.
-func renameOnPool(ctx context.Context, id, name string) error {
+func renameOnPool(ctx context.Context, id int64, name string) error {
 	_, err := db.ExecContext(ctx, updateName, id, name)
 	return errors.Join(err, users.Delete(ctx, id))
 }
 
 // renameWithLiveContext hides a cancellation from Delete, so no second deletion follows.
-func renameWithLiveContext(ctx context.Context, id, name string) error {
+func renameWithLiveContext(ctx context.Context, id int64, name string) error {
 	_, err := db.ExecContext(ctx, updateName, id, name)
 	return errors.Join(err, users.Delete(context.WithoutCancel(ctx), id))
 }
@@ -45,13 +44,13 @@ func startService(b *testing.B, poolSize, rows int) *postgrestest.Server {
 	db = must(sql.Open("pgx", server.URL()))
 	db.SetMaxOpenConns(poolSize)
 	db.SetMaxIdleConns(poolSize)
-	must(db.Exec("CREATE TABLE users (id text PRIMARY KEY, name text)"))
+	must(db.Exec("CREATE TABLE users (id bigint PRIMARY KEY, name text)"))
 	must(db.Exec("INSERT INTO users SELECT id, 'old' FROM generate_series(0, $1::int) id", rows-1))
 	client = must(openClient(b.Context(), "redis://"+redistest.Start(b, redistest.Config{}).Addr(), ""))
 	b.Cleanup(func() { check(errors.Join(client.Close(context.Background()), db.Close())) })
 	users = must(newUsers())
-	for id := range rows {
-		must(users.Get(b.Context(), strconv.Itoa(id)))
+	for id := range int64(rows) {
+		must(users.Get(b.Context(), id))
 	}
 	return server
 }
@@ -92,7 +91,7 @@ func (o overload) lastFailureAfterLock(b *testing.B) time.Duration {
 	must(admin.Exec(slowReads))
 	if o.unlimited {
 		check(users.Close(b.Context()))
-		users = must(nearcache.New(client, nearcache.Config[User]{
+		users = must(nearcache.New(client, nearcache.ConfigOf[int64, User]{
 			Name: "users", Prefix: "user:", Load: loadUser,
 		}))
 	}
@@ -100,23 +99,23 @@ func (o overload) lastFailureAfterLock(b *testing.B) time.Duration {
 	var requests sync.WaitGroup
 	var lastFailure atomic.Int64
 	end := time.Now().Add(26 * time.Second)
-	send := func(perSecond int, request func(ctx context.Context, id string) error) {
+	send := func(perSecond int, request func(ctx context.Context, id int64) error) {
 		for next := time.Now(); next.Before(end); time.Sleep(time.Until(next)) {
 			next = next.Add(time.Duration(rand.ExpFloat64() / float64(perSecond) * float64(time.Second)))
 			requests.Go(func() {
 				ctx, cancel := context.WithTimeout(b.Context(), time.Second)
 				defer cancel()
-				if request(ctx, strconv.Itoa(rand.N(rows))) != nil {
+				if request(ctx, rand.Int64N(int64(rows))) != nil {
 					lastFailure.Store(time.Now().UnixNano())
 				}
 			})
 		}
 	}
-	read := func(ctx context.Context, id string) error {
+	read := func(ctx context.Context, id int64) error {
 		_, err := users.Get(ctx, id)
 		return err
 	}
-	write := func(ctx context.Context, id string) error { return o.rename(ctx, id, "new") }
+	write := func(ctx context.Context, id int64) error { return o.rename(ctx, id, "new") }
 	requests.Go(func() { send(60*o.poolSize, read) })
 	requests.Go(func() { send(4*o.poolSize, write) })
 
@@ -157,15 +156,15 @@ func staleRowsAfterCancelledWrites(b *testing.B, rename renamer) (stale int) {
 	startService(b, 60, rows)
 	must(db.Exec(lateCommits))
 	var writes sync.WaitGroup
-	for id := range rows {
+	for id := range int64(rows) {
 		writes.Go(func() {
 			ctx, cancel := context.WithTimeout(b.Context(), 400*time.Millisecond)
 			defer cancel()
-			if rename(ctx, strconv.Itoa(id), "new") == nil {
+			if rename(ctx, id, "new") == nil {
 				b.Error("a write was not cancelled")
 			}
 			time.Sleep(50 * time.Millisecond) // the first deletion arrives
-			must(users.Get(b.Context(), strconv.Itoa(id)))
+			must(users.Get(b.Context(), id))
 		})
 		time.Sleep(80 * time.Millisecond)
 	}
@@ -173,8 +172,8 @@ func staleRowsAfterCancelledWrites(b *testing.B, rename renamer) (stale int) {
 	time.Sleep(2 * time.Second) // the second deletion, and MaxStaleness
 
 	committed := 0
-	for id := range rows {
-		row := must(loadUser(b.Context(), strconv.Itoa(id)))
+	for id := range int64(rows) {
+		row := must(loadUser(b.Context(), id))
 		if row.Name == "new" {
 			committed++
 		}
@@ -212,7 +211,7 @@ func BenchmarkBrokenConnections(b *testing.B) {
 				breakConnections()
 				failed := 0
 				for range 3 * poolSize {
-					if rename(b.Context(), "0", "new") != nil {
+					if rename(b.Context(), 0, "new") != nil {
 						failed++
 					}
 				}
@@ -227,6 +226,6 @@ func useConnections(b *testing.B, n int) {
 	for range n {
 		conn := must(db.Conn(b.Context()))
 		defer conn.Close()
-		must(conn.ExecContext(b.Context(), updateName, "0", "old"))
+		must(conn.ExecContext(b.Context(), updateName, 0, "old"))
 	}
 }

@@ -86,7 +86,7 @@ func TestBatchOfMissingUsersIsCached(t *testing.T) {
 		t.Fatal("the page has not set LoadMany")
 	}
 	batches := 0
-	config.LoadMany = func(context.Context, []string) (map[string]User, error) { // an empty database
+	config.LoadMany = func(context.Context, []int64) (map[int64]User, error) { // an empty database
 		batches++
 		return nil, nil
 	}
@@ -94,7 +94,7 @@ func TestBatchOfMissingUsersIsCached(t *testing.T) {
 		client = newTestClient(t)
 		users = must(newUsers())
 		for range 3 {
-			must(users.GetMany(t.Context(), []string{"1", "2"}))
+			must(users.GetMany(t.Context(), []int64{1, 2}))
 		}
 	})
 	if batches != 1 {
@@ -119,11 +119,11 @@ func TestEmptyPageIsCached(t *testing.T) {
 
 func TestHandlerChecksTheID(t *testing.T) {
 	t.Cleanup(func() { config.Load = loadUser })
-	config.Load = func(_ context.Context, id string) (User, error) {
+	config.Load = func(_ context.Context, id int64) (User, error) {
 		switch id {
-		case "42":
+		case 42:
 			return User{ID: id}, nil
-		case "7":
+		case 7:
 			return User{}, sql.ErrNoRows
 		}
 		return User{}, errors.New("the query has failed")

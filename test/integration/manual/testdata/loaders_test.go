@@ -26,21 +26,22 @@ func TestTypedKeys(t *testing.T) {
 }
 
 func TestFailedKeysAreNotAbsent(t *testing.T) {
-	failures := []error{&nearcache.KeyError{Key: "a", Err: errDown}, &nearcache.KeyError{Key: "b", Err: errDown}}
+	const present, absent = 1, 2
+	failures := []error{&nearcache.KeyError{Key: "3", Err: errDown}, &nearcache.KeyError{Key: "4", Err: errDown}}
 	for name, c := range map[string]struct {
-		loaded  map[string]User
+		loaded  map[int64]User
 		loadErr error
 		failed  []string
 	}{
-		"no failure":   {map[string]User{"found": {}}, nil, nil},
-		"two keys":     {map[string]User{"found": {}}, errors.Join(failures...), []string{"a", "b"}},
-		"a whole call": {nil, errDown, []string{"a", "absent", "b", "found"}},
+		"no failure":   {map[int64]User{present: {}}, nil, nil},
+		"two keys":     {map[int64]User{present: {}}, errors.Join(failures...), []string{"3", "4"}},
+		"a whole call": {nil, errDown, []string{"1", "2", "3", "4"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			configure(t)
-			config.LoadMany = func(context.Context, []string) (map[string]User, error) { return c.loaded, c.loadErr }
+			config.LoadMany = func(context.Context, []int64) (map[int64]User, error) { return c.loaded, c.loadErr }
 			client = newTestClient(t)
-			found, err := must(newUsers()).GetMany(ctx, []string{"found", "absent", "a", "b"})
+			found, err := must(newUsers()).GetMany(ctx, []int64{present, absent, 3, 4})
 			failed := slices.Sorted(maps.Keys(failedKeys(err)))
 			if !maps.Equal(found, c.loaded) || !slices.Equal(failed, c.failed) {
 				t.Errorf("found %v, and %v have failed; want %v and %v", found, failed, c.loaded, c.failed)
@@ -51,12 +52,12 @@ func TestFailedKeysAreNotAbsent(t *testing.T) {
 
 func TestLoaderNamesItsFailedKeys(t *testing.T) {
 	answerWith(t, "Ada")
-	if found, err := loadEach(ctx, []string{"a", "b"}); len(found) != 2 || err != nil {
+	if found, err := loadEach(ctx, []int64{3, 4}); len(found) != 2 || err != nil {
 		t.Errorf("the loader returns %v, %v", found, err)
 	}
 	ended, cancel := context.WithCancel(ctx)
 	cancel()
-	if _, err := loadEach(ended, []string{"a", "b"}); len(failedKeys(err)) != 2 {
+	if _, err := loadEach(ended, []int64{3, 4}); !slices.Equal(slices.Sorted(maps.Keys(failedKeys(err))), []string{"3", "4"}) {
 		t.Errorf("after the end of its context, the loader returns %v", err)
 	}
 }
@@ -122,19 +123,19 @@ func TestSecondKeyFollowsItsTenant(t *testing.T) {
 
 func TestUncommittedRowIsNotCached(t *testing.T) {
 	client = newTestClient(t)
-	users = must(nearcache.New(client, nearcache.Config[User]{
+	users = must(nearcache.New(client, nearcache.ConfigOf[int64, User]{
 		Name: "users", Prefix: "user:", LoadPerCall: true, RequestScoped: true,
 	}))
 
 	tx, err := sql.OpenDB(database{}).Begin()
 	check(err)
-	user, err := userInTransaction(ctx, tx, "42")
+	user, err := userInTransaction(ctx, tx, 42)
 	check(err)
 	if user.Name != "uncommitted" {
 		t.Fatalf("the transaction reads %+v", user)
 	}
 	check(tx.Rollback())
-	if user, err := users.Get(ctx, "42"); !errors.Is(err, nearcache.ErrNotCached) {
+	if user, err := users.Get(ctx, 42); !errors.Is(err, nearcache.ErrNotCached) {
 		t.Fatalf("after the rollback, the cache returns %+v, %v", user, err)
 	}
 }

@@ -110,7 +110,7 @@ func TestReload(t *testing.T) {
 		virtualtime.Test(t, func(t *testing.T) {
 			connect(t, nearcachetest.NewRedis(t))
 			var database source[User]
-			users = must(nearcache.New(client, nearcache.Config[User]{
+			users := must(nearcache.New(client, nearcache.Config[User]{
 				Name: "users", Prefix: "user:", Load: database.load, NegativeTTL: time.Minute, FailSafe: failSafe,
 			}))
 			for _, step := range []struct {

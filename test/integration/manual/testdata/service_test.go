@@ -89,10 +89,19 @@ func TestRenameReachesTheSecondProcess(t *testing.T) {
 	t.Setenv("OTEL_SERVICE_NAME", "the guide")
 
 	writer, reader := startNode(t), startNode(t)
-	reader.await(t, "GET", "/users/42", `200 {"ID":"42","Name":"Ada"}`)
+	awaitName := func(name string) {
+		t.Helper()
+		for _, path := range []string{"/users/42", "/users/042"} {
+			reader.await(t, "GET", path, fmt.Sprintf(`200 {"ID":42,"Name":%q}`, name))
+		}
+	}
+	awaitName("Ada")
 	reader.await(t, "GET", "/users/7", "404")
+	// Both paths name one item, so a write to either invalidates what the other has cached.
 	writer.await(t, "PUT", "/users/042?name=Grace", "204")
-	reader.await(t, "GET", "/users/42", `200 {"ID":"42","Name":"Grace"}`)
+	awaitName("Grace")
+	writer.await(t, "PUT", "/users/42?name=Edith", "204")
+	awaitName("Edith")
 
 	for _, n := range []serviceNode{writer, reader} {
 		testutil.Check(t, n.Process.Signal(syscall.SIGTERM))

@@ -55,7 +55,7 @@ func TestListIsReadWhileRedisStalls(t *testing.T) {
 // startUsers sets the guide's variables for a table with the user 42.
 func startUsers(t *testing.T, databaseURL string) *redistest.Server {
 	db = must(sql.Open("pgx", databaseURL+"&default_query_exec_mode=exec"))
-	must(db.Exec("CREATE TABLE IF NOT EXISTS users AS SELECT '42' AS id, 'old' AS name"))
+	must(db.Exec("CREATE TABLE IF NOT EXISTS users AS SELECT 42 AS id, 'old' AS name"))
 	redis := redistest.Start(t, redistest.Config{})
 	options := must(clientOptions("redis://" + redis.Addr()))
 	options.RemoteTimeout = time.Minute // for a busy machine
@@ -85,20 +85,20 @@ func TestWriteThatEndsInAPoolersQueue(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			pooler := server.Pooler(t, "postgres")
 			startUsers(t, pooler)
-			must(users.Get(ctx, "42"))
+			must(users.Get(ctx, 42))
 			defer must(db.Begin()).Rollback() // takes the pooler's only connection to PostgreSQL
 
 			request, cancel := context.WithCancel(ctx)
 			defer cancel()
 			result := make(chan error, 1)
-			go func() { result <- c.rename(request, "42", "new") }()
+			go func() { result <- c.rename(request, 42, "new") }()
 			testutil.Eventually(t, "the write waits in the queue", func() bool { return hasQueue(pooler) })
 			cancel()
 			if <-result == nil {
 				t.Fatal("the write has succeeded")
 			}
 			check(client.WaitPending(ctx))
-			if _, err := users.Get(ctx, "42", nearcache.NoLoad()); !errors.Is(err, c.want) {
+			if _, err := users.Get(ctx, 42, nearcache.NoLoad()); !errors.Is(err, c.want) {
 				t.Errorf("the read returned %v, want %v", err, c.want)
 			}
 		})
@@ -111,14 +111,14 @@ func TestPgxTransactionInvalidatesAfterItsCommit(t *testing.T) {
 	pool := must(pgxpool.New(ctx, url))
 	defer pool.Close()
 	check(inPgxTransaction(ctx, pool, func(inScope context.Context, tx pgx.Tx) error {
-		must(tx.Exec(inScope, updateName, "42", "new"))
-		check(users.Invalidate(inScope, "42"))
-		if user := must(users.Get(ctx, "42")); user.Name != "old" {
+		must(tx.Exec(inScope, updateName, 42, "new"))
+		check(users.Invalidate(inScope, 42))
+		if user := must(users.Get(ctx, 42)); user.Name != "old" {
 			t.Errorf("another request reads %q before the commit", user.Name)
 		}
 		return nil
 	}))
-	if user := must(users.Get(ctx, "42")); user.Name != "new" {
+	if user := must(users.Get(ctx, 42)); user.Name != "new" {
 		t.Errorf("the user is %q after the commit", user.Name)
 	}
 }

@@ -29,7 +29,8 @@ type User struct {
 }
 
 const (
-	id      = "42"
+	id      = 42
+	idText  = "42"
 	oldName = " old " // one recipe trims it
 	absent  = "(absent)"
 )
@@ -37,8 +38,8 @@ const (
 // The blocks use these variables of the first node, so the tests cannot run in parallel.
 var (
 	client *nearcache.Client
-	config nearcache.Config[User]
-	users  *nearcache.Cache[User]
+	config nearcache.ConfigOf[int64, User]
+	users  *nearcache.CacheOf[int64, User]
 )
 
 type moment int
@@ -90,7 +91,7 @@ type recipe struct {
 
 // A source holds the user. Its functions meet no fault.
 type source struct {
-	load   func(ctx context.Context, id string) (User, error)
+	load   func(ctx context.Context, id int64) (User, error)
 	rename func(name string) error
 }
 
@@ -130,17 +131,17 @@ func newWorld(t *testing.T, day day, newSource func(*world) source) *world {
 	options.Redis.DialCtxFn = w.faults.Dial
 	client = redis.NewClient(t, options)
 	w.second = redis.NewClient(t, options)
-	config = nearcache.Config[User]{
+	config = nearcache.ConfigOf[int64, User]{
 		Name: "users", Prefix: "user:", TTL: time.Hour, Load: w.beforeLateCommit(w.load), LoadTimeout: time.Minute,
 	}
 	return w
 }
 
-type loader = func(ctx context.Context, id string) (User, error)
+type loader = func(ctx context.Context, id int64) (User, error)
 
 // beforeLateCommit hides a late commit from a loader until that commit takes effect.
 func (w *world) beforeLateCommit(load loader) loader {
-	return func(ctx context.Context, id string) (User, error) {
+	return func(ctx context.Context, id int64) (User, error) {
 		if old := w.oldRow.Load(); old != nil {
 			return *old, nil
 		}
@@ -266,26 +267,35 @@ func (w *world) describe(user User, err error) string {
 
 // openUsers opens a cache with config on both nodes, and returns that of the second. A reader may have pasted the
 // settings for write-through, so a block that only invalidates must not call Remove.
-func (w *world) openUsers() *nearcache.Cache[User] {
+func (w *world) openUsers() *nearcache.CacheOf[int64, User] {
 	if config.Remove == nil {
-		config.Remove = func(context.Context, string) error {
+		config.Remove = func(context.Context, int64) error {
 			w.Error("the block deletes the row of a write-through cache: call Invalidate instead of Delete")
 			return nil
 		}
 	}
 	users = must(nearcache.New(client, config))
 	second := must(nearcache.New(w.second, config))
-	w.watch(second, id)
+	watch(w, second, id)
 	return second
 }
 
-type userCache interface {
-	nearcachetest.Reader[User]
-	Invalidate(context.Context, ...string) error
+// keyedBy returns config for another type of key. Every key names the one user.
+func keyedBy[K comparable]() nearcache.ConfigOf[K, User] {
+	load, remove := config.Load, config.Remove
+	keyed := nearcache.ConfigOf[K, User]{
+		Name: config.Name, Prefix: config.Prefix, TTL: config.TTL,
+		LoadTimeout: config.LoadTimeout, NotFound: config.NotFound,
+		Load: func(ctx context.Context, _ K) (User, error) { return load(ctx, id) },
+	}
+	if remove != nil {
+		keyed.Remove = func(ctx context.Context, _ K) error { return remove(ctx, id) }
+	}
+	return keyed
 }
 
 // watch selects the item that the second node reads and invalidates.
-func (w *world) watch(cache userCache, key string) {
+func watch[K comparable](w *world, cache *nearcache.CacheOf[K, User], key K) {
 	w.read = func(ctx context.Context) (User, error) { return cache.Get(ctx, key) }
 	w.invalidate = func(ctx context.Context) error { return cache.Invalidate(ctx, key) }
 }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/go-nearcache/nearcache"
 	"github.com/go-nearcache/nearcache/examples/recipes"
-	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/nearcachetest"
@@ -28,14 +27,14 @@ type UserID struct {
 var (
 	userFolder string
 	db         binlogSource
-	publishKey func(ctx context.Context, id string) error
+	publishKey func(ctx context.Context, id int64) error
 )
 
 func loadTenantUser(ctx context.Context, _ UserID) (User, error) { return queryUser(ctx, id) }
 
-func userFile() string { return filepath.Join(userFolder, id+".txt") }
+func userFile() string { return filepath.Join(userFolder, idText+".txt") }
 
-func queryUser(context.Context, string) (User, error) {
+func queryUser(context.Context, int64) (User, error) {
 	name, err := os.ReadFile(userFile())
 	return User{Name: string(name)}, err
 }
@@ -70,8 +69,8 @@ func (w *world) withoutCommit(block func(context.Context) error) func(context.Co
 }
 
 func tag(w *world) recipe {
-	second := must(nearcache.NewTagged(w.second, cachetest.WithKeys[UserID](config), tenantTags))
-	w.watch(cachetest.ByText[UserID, User]{CacheOf: second.CacheOf}, "acme:42")
+	second := must(nearcache.NewTagged(w.second, keyedBy[UserID](), tenantTags))
+	watch(w, second.CacheOf, UserID{"acme", id})
 	return w.afterRename(needsNoRepeat, invalidateTenant)
 }
 
@@ -83,7 +82,7 @@ func emptying(w *world) recipe {
 
 func cacheAside(w *world) recipe {
 	config.NoMarkers = true
-	w.watch(must(nearcache.New(w.second, config)), id)
+	watch(w, must(nearcache.New(w.second, config)), id)
 	return w.afterRename(needsNoRepeat, adopt)
 }
 
@@ -91,7 +90,7 @@ func cacheAside(w *world) recipe {
 func oldChannel(w *world) recipe {
 	w.openUsers()
 	published := false
-	publishKey = func(ctx context.Context, _ string) error {
+	publishKey = func(ctx context.Context, _ int64) error {
 		published = ctx.Err() == nil
 		return ctx.Err()
 	}
@@ -115,7 +114,7 @@ func TestMessageFollowsASlowDeletion(t *testing.T) {
 			w.faults.Stall(nearcachetest.Data, nearcachetest.ToServer)
 			arrival := time.Now().Add(delay)
 			time.AfterFunc(delay, w.faults.Heal)
-			publishKey = func(context.Context, string) error {
+			publishKey = func(context.Context, int64) error {
 				if time.Now().Before(arrival) {
 					t.Errorf("with a timeout of %v, the message overtakes the deletion", timeout)
 				}
@@ -145,14 +144,16 @@ func binlogEvent(w *world) recipe {
 	w.openUsers()
 	db = binlogSource{w}
 	return recipe{want: "new", promise: repeatAfterError, run: w.withoutCommit(func(ctx context.Context) error {
-		return handleEvent(ctx, "a GTID", []string{"user:" + id})
+		return handleEvent(ctx, "a GTID", []string{"user:" + idText})
 	})}
 }
 
 func reloading(w *world) recipe {
 	w.openUsers()
+	testutil.Check(w, users.Close(w.Context()))
+	byText := must(nearcache.New(client, keyedBy[string]()))
 	return w.afterRename(repeatAfterError, func(ctx context.Context) error {
-		_, err := recipes.Reload(ctx, users, id)
+		_, err := recipes.Reload(ctx, byText, idText)
 		return err
 	})
 }
@@ -162,26 +163,26 @@ func everydayCalls(w *world) recipe {
 	return w.afterRename(needsNoRepeat, readAndInvalidate)
 }
 
-// onLogin returns the recipe of a block that writes a login, whose token is id. Only Redis holds a login, so Redis
+// onLogin returns the recipe of a block that writes a login, whose token is idText. Only Redis holds a login, so Redis
 // replaces the world's source. The login lasts for a minute, and reads as a user named after its user and its theme.
 func (w *world) onLogin(want string, block func(ctx context.Context, token string) error) recipe {
 	w.lateCommit = false // there is no database that could commit late
 	logins = must(newLogins())
 	second := must(nearcache.New(w.second, nearcache.Config[Login]{Name: "logins", Prefix: "login:", TTL: nearcache.DefaultTTL}))
 	read := func(ctx context.Context, options ...nearcache.ReadOption) (User, error) {
-		login, err := second.Get(ctx, loginKey(id), options...)
+		login, err := second.Get(ctx, loginKey(idText), options...)
 		return User{Name: login.User + login.Theme}, err
 	}
 	w.read = func(ctx context.Context) (User, error) { return read(ctx) }
-	w.load = func(ctx context.Context, _ string) (User, error) {
+	w.load = func(ctx context.Context, _ int64) (User, error) {
 		return read(ctx, nearcache.BypassL1|nearcache.NoStore)
 	}
 	w.rename = func(name string) error {
-		return second.Set(w.Context(), loginKey(id), Login{User: name}, nearcache.TTL(time.Minute))
+		return second.Set(w.Context(), loginKey(idText), Login{User: name}, nearcache.TTL(time.Minute))
 	}
 	w.invalidate = func(context.Context) error { return nil }
 	testutil.Check(w, w.rename(oldName))
-	run := w.withoutCommit(func(ctx context.Context) error { return block(ctx, id) })
+	run := w.withoutCommit(func(ctx context.Context) error { return block(ctx, idText) })
 	return recipe{want: want, promise: repeatAfterError, run: run}
 }
 

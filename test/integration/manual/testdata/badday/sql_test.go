@@ -20,7 +20,6 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/go-nearcache/nearcache"
-	"github.com/go-nearcache/nearcache/internal/testenv/cachetest"
 	"github.com/go-nearcache/nearcache/internal/testenv/testutil"
 	"github.com/go-nearcache/nearcache/internal/testenv/virtualtime"
 	"github.com/go-nearcache/nearcache/test/services/sqltest"
@@ -31,7 +30,7 @@ var (
 	orm       *gorm.DB
 	direct    *gorm.DB // meets no fault
 	usersByID *nearcache.CacheOf[uint, User]
-	greetings *nearcache.Cache[User]
+	greetings *nearcache.CacheOf[int64, User]
 	orders    *nearcache.Tagged[[]Order]
 )
 
@@ -47,7 +46,7 @@ func tableOn(server sqltest.Server) func(*world) source {
 		testutil.Check(w, direct.Migrator().CreateTable(&User{}))
 		testutil.Check(w, direct.Create(&User{ID: 42, Name: oldName}).Error)
 		return source{
-			load: func(_ context.Context, id string) (user User, err error) {
+			load: func(_ context.Context, id int64) (user User, err error) {
 				err = direct.First(&user, "id = ?", id).Error
 				if errors.Is(err, gorm.ErrRecordNotFound) {
 					err = nearcache.ErrNotFound
@@ -98,11 +97,11 @@ func (w *world) commitAndDelete(want string, block func(context.Context) error) 
 	return recipe{run: block, want: want, promise: hidesOutage}
 }
 
-// commitByID is commitAndDelete for a block whose cache has typed keys.
+// commitByID is commitAndDelete for a block whose cache has the keys of GORM.
 func (w *world) commitByID(want string, block func(context.Context) error) recipe {
 	r := w.commitAndDelete(want, block)
 	testutil.Check(w, users.Close(w.Context()))
-	usersByID = must(nearcache.New(client, cachetest.WithKeys[uint](config)))
+	usersByID = must(nearcache.New(client, keyedBy[uint]()))
 	return r
 }
 
@@ -119,7 +118,7 @@ func visibleRename(w *world) recipe {
 func guideHandler(w *world) recipe {
 	return w.commitAndDelete("new", func(ctx context.Context) error {
 		request, response := httptest.NewRequestWithContext(ctx, "PUT", "/?name=new", nil), httptest.NewRecorder()
-		request.SetPathValue("id", "0"+id) // another spelling of the same row
+		request.SetPathValue("id", "0"+idText) // another spelling of the same row
 		serveRename(response, request)
 		if response.Code != http.StatusNoContent {
 			return errors.Join(fmt.Errorf("status %d", response.Code), ctx.Err())
@@ -157,7 +156,7 @@ func frozenHandler(w *world) recipe {
 			commit.Go(w.finishLateCommit)
 		}
 		request, response := httptest.NewRequestWithContext(ctx, "POST", "/?name=new", nil), httptest.NewRecorder()
-		request.SetPathValue("id", "0"+id) // another spelling of the same row
+		request.SetPathValue("id", "0"+idText) // another spelling of the same row
 		handleRename(response, request)
 
 		succeeded := response.Code == http.StatusNoContent
@@ -218,7 +217,7 @@ func (w *world) changeList(want string, block func(context.Context) error) recip
 	cachedPage := func(ctx context.Context, key string) ([]Order, error) { return second.Get(ctx, key) }
 	w.read = func(ctx context.Context) (User, error) { return asUser(ctx, cachedPage) }
 	w.invalidate = func(ctx context.Context) error { return second.InvalidateTag(ctx, "customer:7") }
-	w.load = func(ctx context.Context, _ string) (User, error) { return asUser(ctx, loadPage) }
+	w.load = func(ctx context.Context, _ int64) (User, error) { return asUser(ctx, loadPage) }
 	w.rename = func(name string) error { return direct.Create(&Order{ID: name, Customer: "7"}).Error }
 	return recipe{run: block, want: want, promise: hidesOutage}
 }
@@ -255,9 +254,7 @@ func hotRow(w *world) recipe {
 
 func gormSave(w *world) recipe {
 	config.NotFound = gorm.ErrRecordNotFound
-	config.Load = w.beforeLateCommit(func(ctx context.Context, text string) (User, error) {
-		return load(ctx, must(nearcache.ParseKey[uint](text)))
-	})
+	config.Load = w.beforeLateCommit(func(ctx context.Context, id int64) (User, error) { return load(ctx, uint(id)) })
 	return w.commitByID("new", func(ctx context.Context) error { return save(ctx, &User{ID: 42, Name: "new"}) })
 }
 
@@ -278,16 +275,16 @@ func erasure(w *world) recipe {
 }
 
 func computedItem(w *world) recipe {
-	open := func(client *nearcache.Client, input *nearcache.Cache[User]) *nearcache.Cache[User] {
-		return must(nearcache.New(client, nearcache.Config[User]{
+	open := func(client *nearcache.Client, input *nearcache.CacheOf[int64, User]) *nearcache.CacheOf[int64, User] {
+		return must(nearcache.New(client, nearcache.ConfigOf[int64, User]{
 			Name: "greetings", Prefix: "greeting:", TTL: time.Hour,
-			Load: func(ctx context.Context, id string) (User, error) { return input.Get(ctx, id) },
+			Load: func(ctx context.Context, id int64) (User, error) { return input.Get(ctx, id) },
 		}))
 	}
 	input := w.openUsers()
 	greetings = open(client, users)
 	computed := open(w.second, input)
-	w.watch(computed, id)
+	watch(w, computed, id)
 	w.invalidate = func(ctx context.Context) error {
 		return errors.Join(input.Invalidate(ctx, id), computed.Invalidate(ctx, id))
 	}
@@ -312,8 +309,8 @@ func storeRow(w *world) recipe {
 		want: "new",
 		run:  func(ctx context.Context) error { return users.Set(ctx, id, User{Name: "new"}) },
 		finally: func() {
-			w.wantBothErrors("Set", users.Set(w.Context(), "43", User{Name: "nobody"}))
-			if got := w.describe(second.Get(w.Context(), "43")); got != absent {
+			w.wantBothErrors("Set", users.Set(w.Context(), 43, User{Name: "nobody"}))
+			if got := w.describe(second.Get(w.Context(), 43)); got != absent {
 				w.Errorf("a missing user is cached as %q", got)
 			}
 		},
