@@ -12,7 +12,7 @@ import (
 //
 // Repeat Reload after an error. It costs two loads, and loses the old value if only the second fails. It does not Set
 // the first result, because that could overwrite a newer change.
-func Reload[V any](ctx context.Context, cache *nearcache.Cache[V], key string) (V, error) {
+func Reload[K comparable, V any](ctx context.Context, cache *nearcache.CacheOf[K, V], key K) (V, error) {
 	var none V
 	_, err := cache.Get(ctx, key, nearcache.BypassL1|nearcache.BypassRedis)
 	if err != nil && !errors.Is(err, nearcache.ErrNotFound) {

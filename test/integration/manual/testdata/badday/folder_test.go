@@ -150,10 +150,8 @@ func binlogEvent(w *world) recipe {
 
 func reloading(w *world) recipe {
 	w.openUsers()
-	testutil.Check(w, users.Close(w.Context()))
-	byText := must(nearcache.New(client, keyedBy[string]()))
 	return w.afterRename(repeatAfterError, func(ctx context.Context) error {
-		_, err := recipes.Reload(ctx, byText, idText)
+		_, err := recipes.Reload(ctx, users, id)
 		return err
 	})
 }
