@@ -116,7 +116,7 @@ func (q *quoter) speed() string {
 		{"The same with `ShareValues`", nanoseconds(sharedName), "", ""},
 		q.cpuTimes(fmt.Sprintf("[CPU time of a request](bench/RESULTS.md#rate), with %v", fewWrites), rateSuite, fewWrites),
 		q.cpuTimes(fmt.Sprintf("The same with %v", manyWrites), rateSuite, manyWrites),
-		q.cpuTimes("The same for [batches from millions of keys](bench/RESULTS.md#tail)", tailSuite, smallBatches),
+		q.cpuTimes("CPU time of a [batch read over millions of keys](bench/RESULTS.md#tail)", tailSuite, smallBatches),
 	}
 	return t.markdown()
 }
