@@ -15,21 +15,22 @@ func LoadLimit(readsPerSecond float64, query time.Duration) int {
 	return max(int(math.Ceil(running*4/3)), least) // a third more for bursts
 }
 
-// CheckLoadLimits returns an error if five locked tables could fill a database pool. Call it at startup, with the
-// MaxConcurrentLoads of every cache that uses the pool.
+// CheckLoadLimits returns an error if stuck loads could fill a database pool. Call it at startup, with the
+// MaxConcurrentLoads of every cache that uses the pool. onOneTable is the greatest number of caches whose loaders read
+// the same table, also through a join.
 //
-// The limits' sum may exceed the pool, because a cache holds its whole limit only while its queries are stuck. Only
-// the five largest limits together must stay below it. All other queries share what those leave, so raise no limit
-// beyond what its cache needs.
+// The limits' sum may exceed the pool, because a cache holds its whole limit only while its queries are stuck. The
+// check allows for five stuck caches, or for all that one locked table can block. All other queries share what those
+// leave, so raise no limit beyond what its cache needs.
 //
-// If more tables are locked, or the whole database is slow, cold caches can still fill the pool. Give the queries that
+// If more caches are stuck, or the whole database is slow, cold caches can still fill the pool. Give the queries that
 // must survive that a pool of their own.
-func CheckLoadLimits(pool int, limits []int) error {
-	const locked = 5 // how many caches may be stuck at once; a table that three loaders read counts three times
+func CheckLoadLimits(pool int, limits []int, onOneTable int) error {
+	stuck := max(5, onOneTable)
 	if i := slices.Index(limits, 0); i >= 0 {
 		return fmt.Errorf("the cache at index %d has no MaxConcurrentLoads, so it can fill the pool", i)
 	}
-	largest := slices.Sorted(slices.Values(limits))[max(len(limits)-locked, 0):]
+	largest := slices.Sorted(slices.Values(limits))[max(len(limits)-stuck, 0):]
 	held := 0
 	for _, limit := range largest {
 		held += limit

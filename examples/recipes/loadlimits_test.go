@@ -50,9 +50,17 @@ func TestCheckLoadLimits(t *testing.T) {
 		"one large limit":     {100, []int{79, 5, 5, 5, 5, 5, 5}, true},
 		"one excessive limit": {100, []int{80, 5, 5, 5, 5, 5, 5}, false},
 	} {
-		if err := CheckLoadLimits(c.pool, c.limits); (err == nil) != c.fit {
+		if err := CheckLoadLimits(c.pool, c.limits, 1); (err == nil) != c.fit {
 			t.Errorf("%s: the error is %v, want one: %t", name, err, !c.fit)
 		}
+	}
+}
+
+func TestCheckLoadLimitsCountsTheCachesOnOneTable(t *testing.T) {
+	tenEach := slices.Repeat([]int{10}, 36)
+	check(t, CheckLoadLimits(100, tenEach, 9))
+	if CheckLoadLimits(100, tenEach, 10) == nil {
+		t.Error("ten caches on one table can fill the pool, but pass the check")
 	}
 }
 
@@ -62,7 +70,7 @@ func TestLoadLimitsWhileRedisHangs(t *testing.T) {
 	for _, reads := range limitsTraffic() {
 		sized = append(sized, LoadLimit(reads, limitsQuery))
 	}
-	check(t, CheckLoadLimits(limitsPool, sized))
+	check(t, CheckLoadLimits(limitsPool, sized, 15))
 	misjudged := each(LoadLimit(1, limitsQuery))
 	misjudged[0] = sized[0]
 

@@ -17,7 +17,8 @@ import (
 type SparingReader[K comparable, V any] struct {
 	Client *nearcache.Client
 
-	// Cache needs SourceLag. Keep its MaxConcurrentLoads, because a slow or full Redis can leave the client ready.
+	// Cache needs SourceLag. Keep its MaxConcurrentLoads, because the client stays ready for the first second of a hang,
+	// and can stay ready while Redis is slow or full.
 	Cache *nearcache.CacheOf[K, V]
 
 	// Limit is for all readers of one primary, such as rate.NewLimiter(100, 100) for 100 loads a second.
