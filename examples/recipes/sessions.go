@@ -2,6 +2,7 @@ package recipes
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -12,8 +13,9 @@ import (
 // unless users have many sessions. In both, an index finds the token's owner, and only the token's Hash (see
 // apikeys.go) reaches Redis.
 //
-// Call their other methods after your commit, or inside DeferInvalidations. Leave FailSafe and ServeStale off, because
-// they could serve a revoked session.
+// Call Drop and DropAll after your commit, and repeat them after any error. A revocation holds only once they have
+// returned nil: after ErrPending, other nodes can accept the session again when Redis returns. DeferInvalidations would
+// hide that error. Leave FailSafe and ServeStale off, because they could serve a revoked session.
 
 // A Session is the row of a login. Compare Expires with the clock in each request.
 type Session struct {
@@ -77,8 +79,11 @@ func (s *SessionLists) Get(ctx context.Context, token string) (Session, error) {
 	if err != nil {
 		return Session{}, err
 	}
-	// The index returns only a list that has the hash.
-	return sessions[slices.IndexFunc(sessions, func(session Session) bool { return session.TokenHash == hash })], nil
+	i := slices.IndexFunc(sessions, func(session Session) bool { return session.TokenHash == hash })
+	if i < 0 { // the index ignores case and outer spaces
+		return Session{}, errors.New("a session's TokenHash differs from Hash: store it in lower case, without padding")
+	}
+	return sessions[i], nil
 }
 
 // Drop must follow each insert, change or deletion of one session. If the session has moved, call it for both owners.

@@ -211,3 +211,25 @@ func TestNoTokenReachesRedis(t *testing.T) {
 		}
 	})
 }
+
+// paddedRows is a table whose column of hashes has a fixed width.
+type paddedRows struct{ *sessionRows }
+
+func (r paddedRows) SessionsOf(ctx context.Context, user string) ([]Session, error) {
+	sessions, err := r.sessionRows.SessionsOf(ctx, user)
+	for i := range sessions {
+		sessions[i].TokenHash += "  "
+	}
+	return sessions, err
+}
+
+func TestSessionListsReportAPaddedHash(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		rows := paddedRows{&sessionRows{owners: map[string]string{Hash(adaPhone): "ada"}}}
+		sessions, err := NewSessionLists(nearcachetest.NewClient(t, nearcache.Options{}), rows)
+		check(t, err)
+		if _, err := sessions.Get(t.Context(), adaPhone); err == nil || !strings.Contains(err.Error(), "padding") {
+			t.Errorf("got %v, want an error that names the padding", err)
+		}
+	})
+}
