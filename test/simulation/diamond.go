@@ -100,7 +100,7 @@ func checkComputedOnce(h *history) string {
 			}
 		}
 		most := readers * (1 + strict)
-		if c.strict() && h.mayBeTainted(same[0]) {
+		if c.strict() && h.mayBeTainted(same[0]) || h.mayLackMirror(c, same[0]) {
 			most *= 2
 		}
 		if len(same) > most {
