@@ -47,7 +47,8 @@ func goRedisDestination(text string) (d destination, parser string) {
 	if o, err := redis.ParseClusterURL(text); err == nil {
 		return destination{
 			Addresses: strings.Join(o.Addrs, " "), ClientName: o.ClientName, User: o.Username, Password: o.Password,
-			TLS: o.TLSConfig != nil, DialTimeout: o.DialTimeout, WriteTimeout: o.WriteTimeout,
+			TLS: o.TLSConfig != nil, SkipVerify: o.TLSConfig != nil && o.TLSConfig.InsecureSkipVerify,
+			DialTimeout: o.DialTimeout, WriteTimeout: o.WriteTimeout,
 		}, "cluster"
 	}
 	return d, ""
