@@ -32,6 +32,9 @@ func checkRestored(h *history, r *read) string {
 	}
 	lossless := *h
 	lossless.losses = nil
+	if last := len(losses) - 1; r.began.before(losses[last].ended) {
+		lossless.losses = losses[:last] // the read may have fetched what an earlier loss has brought back
+	}
 	return checkStaleness(&lossless, r)
 }
 
