@@ -39,10 +39,10 @@ type Primary interface {
 
 // Repeats holds the invalidations that a node may have to send again, also some that Redis has not lost. After FAILOVER
 // or CLUSTER FAILOVER, those are the ones since its last sample. After a restart or the removal of a shard, they begin
-// 10 s earlier. A node watches only the primary to which it sent a command. So it does not repeat a deletion that was
-// redirected to a migrating slot's new owner, or whose key only the successor held, or one of a tagged item when the
-// shard of its copy with other tags fails over. It waits only for the replicas that this primary lists, so a successor
-// that was disconnected for over 10 s may lack invalidations that the node has forgotten.
+// 10 s earlier. A node watches only the primary to which it sent a command. So it repeats no deletion that a slot's
+// migration has redirected, or whose key only the successor held. Nor does it watch the shard of an item's copy with
+// other tags. It waits only for the replicas that this primary lists. So a successor that was disconnected for over
+// 10 s may lack invalidations that the node has forgotten.
 type Repeats struct {
 	acknowledged
 	second, rechecks secondDeletions
