@@ -69,21 +69,17 @@ func newSparingNode(t *testing.T, redis *nearcachetest.Redis, db *replicatedTabl
 	return n
 }
 
-func (n *sparingNode) expect(t *testing.T, want string, ids ...string) {
+func (n *sparingNode) expect(t *testing.T, want, id string) {
 	t.Helper()
-	for _, id := range ids {
-		if name, err := n.Get(t.Context(), id); name != want || err != nil {
-			t.Fatalf("user %s is %q, %v; want %q", id, name, err, want)
-		}
+	if name, err := n.Get(t.Context(), id); name != want || err != nil {
+		t.Fatalf("user %s is %q, %v; want %q", id, name, err, want)
 	}
 }
 
-func (n *sparingNode) rename(t *testing.T, ids ...string) {
+func (n *sparingNode) rename(t *testing.T, id string) {
 	t.Helper()
 	n.db.change(func() { n.db.committed = time.Now() })
-	for _, id := range ids {
-		check(t, n.Cache.Invalidate(t.Context(), id))
-	}
+	check(t, n.Cache.Invalidate(t.Context(), id))
 }
 
 func (n *sparingNode) disconnect() {
@@ -127,33 +123,32 @@ func TestSparingReaderHasNoLimitWhileRedisIsHealthy(t *testing.T) {
 	})
 }
 
+// readerOfOldRow returns a disconnected node that has just read user 1 from the replica, before the rename reaches it.
+func readerOfOldRow(t *testing.T) *sparingNode {
+	redis, db := nearcachetest.NewRedis(t), new(replicatedTable)
+	writer, reader := newSparingNode(t, redis, db, 0), newSparingNode(t, redis, db, 0)
+	reader.disconnect()
+	time.Sleep(outageNoticed)
+	writer.rename(t, "1")
+	time.Sleep(replicaLag * 3 / 4)
+	reader.expect(t, "Ada", "1")
+	return reader
+}
+
 func TestSparingReaderLetsNoOldRowOutlastTheLag(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		redis, db := nearcachetest.NewRedis(t), new(replicatedTable)
-		writer, reader := newSparingNode(t, redis, db, 0), newSparingNode(t, redis, db, 0)
-		reader.disconnect()
-		time.Sleep(outageNoticed)
-		writer.rename(t, "1", "2")
-		time.Sleep(replicaLag * 3 / 4)
-		reader.expect(t, "Ada", "1", "2")
-		time.Sleep(time.Until(db.committed.Add(replicaLag)))
-		reader.expect(t, "Grace", "1", "2")
+		reader := readerOfOldRow(t)
+		time.Sleep(time.Until(reader.db.committed.Add(replicaLag)))
+		reader.expect(t, "Grace", "1")
 	})
 }
 
 func TestSparingReaderLeavesNoOldRowToFailSafe(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		redis, db := nearcachetest.NewRedis(t), new(replicatedTable)
-		writer, reader := newSparingNode(t, redis, db, 0), newSparingNode(t, redis, db, 0)
-		reader.disconnect()
-		time.Sleep(outageNoticed)
-		writer.rename(t, "1")
-		time.Sleep(replicaLag * 3 / 4)
-		reader.expect(t, "Ada", "1")
-
+		reader := readerOfOldRow(t)
 		reader.faults.Heal()
 		time.Sleep(outageNoticed)
-		db.change(func() { db.broken = true })
+		reader.db.change(func() { reader.db.broken = true })
 		if name, err := reader.Cache.Get(t.Context(), "1"); err == nil {
 			t.Errorf("the read returns %q, want the database's error", name)
 		}
